@@ -85,7 +85,9 @@ def reach(
     servers = _servers(bootstrap, properties, file, VARIABLE if by_variable else "--bootstrap-server")
     protocol = properties.get("security.protocol", "PLAINTEXT").strip().upper()
     if protocol not in PROTOCOLS:
-        raise ClientError(f"security.protocol={protocol}: choose among {', '.join(PROTOCOLS)}")
+        raise ClientError(
+            f"security.protocol={protocol} is not supported. Choose from {', '.join(PROTOCOLS)}"
+        )
     protocols = (protocol, servers.protocol or "")
     has_sasl = sasl_user is not None or sasl_mechanism or any(each.startswith("SASL") for each in protocols)
     has_tls = tls or any(each.endswith("SSL") for each in protocols) or any((ca, cert, key))
@@ -140,7 +142,7 @@ def reach_by_profile(
     properties = load_properties(choice.file, f"the {origin} in")
     if not properties.get(BOOTSTRAP, properties.get(LIBRDKAFKA_BOOTSTRAP)):
         _check_names(properties, choice.file, addressed=False)
-        raise ClientError(f"{choice.file} names no cluster: write {BOOTSTRAP}=HOST:PORT into it")
+        raise ClientError(f"{choice.file} does not specify a cluster. Add {BOOTSTRAP}=HOST:PORT to the file")
     settings = reach(
         bootstrap=None,
         properties=properties,
@@ -158,7 +160,7 @@ def reach_by_profile(
     if not choice.is_typed:
         lines.append(f"using {origin}: {servers}{', read-only' if settings.changes.read_only_by else ''}")
     elif variable not in ("", servers):
-        lines.append(f"--profile overrides {VARIABLE}: asking {servers}, not {variable}")
+        lines.append(f"--profile overrides {VARIABLE}: connecting to {servers}, not {variable}")
     notice = "\n".join(filter(None, lines))
     commands = _commands(
         settings, {"--profile": choice.name} if choice.is_typed or choice.by_variable else {}
@@ -214,11 +216,11 @@ def is_read_only(properties: Mapping[str, str], file: Path | None) -> bool:
             or (letters.startswith("kbroker") and "only" in letters)
             or meant_by(name) == READ_ONLY
         ):
-            raise ClientError(f"{file}: {_short(name)} is no option: did you mean {READ_ONLY}=true?")
+            raise ClientError(f"{file}: {_short(name)} is not a valid option. Did you mean {READ_ONLY}=true?")
     value = properties.get(READ_ONLY, "false")
     if value.lower() not in ("true", "false"):
         raise ClientError(
-            f"{file}: {READ_ONLY} is {_short(value)}: write true or false, and nothing behind it"
+            f"{file}: {READ_ONLY} is {_short(value)}. Expected true or false, with nothing after it"
         )
     return value.lower() == "true"
 
@@ -227,7 +229,9 @@ def _checks_certificate(properties: Mapping[str, str]) -> bool:
     """Tell whether the broker's certificate is verified. Only librdkafka's spellings of false turn that off."""
     value = properties.get(VERIFICATION, "true").lower()
     if value != "false" and "false" in value:
-        raise ClientError(f"{VERIFICATION} is {_short(value)}: write true or false, and nothing around it")
+        raise ClientError(
+            f"{VERIFICATION} is {_short(value)}. Expected true or false, with nothing around it"
+        )
     return value not in ("false", "f", "0")
 
 
@@ -261,7 +265,7 @@ def _tls_options(
         typed["ssl.keystore.key and ssl.keystore.certificate.chain"] = " and ".join(
             f"{flag} {path}" for flag, path in own
         )
-        typed["ssl.key.password"] = "ssl.key.password in a file for --command-config"
+        typed["ssl.key.password"] = "ssl.key.password in the --command-config file"
     elif has_tls:
         options |= _librdkafka_keystore(options, typed)
     return options, typed
@@ -305,8 +309,9 @@ def _authorities_in_folder(folder: str) -> str:
     texts = [_read(path, "ssl.ca.location") for path in paths if os.access(path, os.R_OK)]
     if not texts:
         raise ClientError(
-            f"ssl.ca.location={folder} is a folder without readable certificates under hashed names: "
-            "name the CA's file, run `openssl rehash` on the folder, or write probe for the system's CAs"
+            f"ssl.ca.location={folder} is a directory without readable certificates under hashed names. "
+            "Specify the CA file, set the option to probe to use the system's CAs, or run `openssl rehash` on "
+            "the directory"
         )
     return "\n".join(texts)
 
@@ -332,7 +337,7 @@ def _librdkafka_pem(options: Mapping[str, str], prefix: str) -> str:
         return options.get(f"{prefix}.pem", "")
     text = _read(Path(location), option)
     if "-----BEGIN " not in text:
-        raise ClientError(f"{option}={location} is not in PEM: convert it with openssl")
+        raise ClientError(f"{option}={location} is not in PEM format. Convert it with openssl")
     return text
 
 
@@ -341,7 +346,7 @@ def _login_options(
 ) -> dict[str, str]:
     """Return the options of the login: the flags, above the properties, above the JAAS file."""
     if user == "":  # what a shell makes of "$UNSET": it must not mean the file's user
-        raise ClientError("--sasl-user is empty: give a name, or leave it out")
+        raise ClientError("--sasl-user is empty. Specify a name, or omit the option")
     try:
         options = {**properties, **resolved(properties, ("sasl.", "https."), environment)}
     except ClientError:
@@ -384,14 +389,12 @@ def _check_names(properties: Mapping[str, str], file: Path, *, addressed: bool) 
     for name, value in properties.items():
         meant = meant_by(name)
         if meant is not None and meant not in properties and not (addressed and meant == BOOTSTRAP):
-            raise ClientError(
-                f"{file}: {_short(name)} is no option of Kafka's clients: did you mean {meant}?"
-            )
+            raise ClientError(f"{file}: {_short(name)} is not a Kafka client option. Did you mean {meant}?")
         quoted = len(value) > 1 and value[0] in "\"'" and value[0] == value[-1]
         if quoted and name in EFFECTIVE and name != BOOTSTRAP and "password" not in name:
             shown = "[hidden]" if name in (*PEM_TEXTS, "sasl.jaas.config") else value
             raise ClientError(
-                f"{file}: the quotes around {name}={shown} belong to the value here: leave them out"
+                f"{file}: the quotes around {name}={shown} are read as part of the value. Remove them"
             )
 
 
@@ -402,7 +405,7 @@ def _servers(given: str | None, properties: Mapping[str, str], file: Path | None
             _check_means_no_cluster(properties, file)
         given, by = properties.get(BOOTSTRAP, DEFAULT_SERVERS), f"{file}: {BOOTSTRAP}"
     elif not given.strip():  # what a shell makes of "$UNSET": it must not mean the broker of this machine
-        raise ClientError(f"{by} is empty: give HOST:PORT, or leave it out for localhost:9092")
+        raise ClientError(f"{by} is empty. Specify HOST:PORT, or omit it to use localhost:9092")
     try:
         return parse_servers(given)
     except ValueError as error:
@@ -414,15 +417,15 @@ def _check_means_no_cluster(properties: Mapping[str, str], file: Path) -> None:
 
     A file of other options of Kafka's clients, for TLS say, goes with the default address.
     """
-    cure = f"write {BOOTSTRAP}=HOST:PORT into it, or give -b HOST:PORT"
+    cure = f"Add {BOOTSTRAP}=HOST:PORT to the file, or pass -b HOST:PORT"
     if BOOTSTRAP in properties:
-        raise ClientError(f"{file}: {BOOTSTRAP} is empty: {cure}")
+        raise ClientError(f"{file}: {BOOTSTRAP} is empty. {cure}")
     if not properties and str(file) != os.devnull:
-        raise ClientError(f"{file} holds no option, so it names no cluster: {cure}")
+        raise ClientError(f"{file} contains no options, so it does not specify a cluster. {cure}")
     stranger = next((name for name in properties if not is_known(name)), None)
     if stranger is not None:
         raise ClientError(
-            f"{file} has no {BOOTSTRAP}, and {_short(stranger)} is no option of Kafka's clients: {cure}"
+            f"{file} has no {BOOTSTRAP}, and {_short(stranger)} is not a Kafka client option. {cure}"
         )
 
 
@@ -434,8 +437,10 @@ def _notice(
     if file is None:
         with suppress(ClientError):
             if profile := Profiles(environment).in_effect():
-                return f"{VARIABLE} overrides profile {profile}: asking {used}"
-    return f"{VARIABLE} overrides {file}: asking {used}, not {named}" if _differs(named, servers) else ""
+                return f"{VARIABLE} overrides profile {profile}: connecting to {used}"
+    return (
+        f"{VARIABLE} overrides {file}: connecting to {used}, not {named}" if _differs(named, servers) else ""
+    )
 
 
 def _overridden(
@@ -467,13 +472,13 @@ def _authorities(ca: Path) -> str:
     text = _read(ca, "--ca")
     if CERTIFICATE in text:
         return text
-    cure = "give the file of the authority's certificate"
+    cure = "Specify the CA certificate file"
     if "-----BEGIN " not in text:  # bytes, of one of the other two forms
         cure = (
-            f"`openssl x509 -in {ca} -out {ca}.pem` makes it from a certificate in DER; "
-            "a store of Java's is ssl.truststore.location in a file for --command-config"
+            "For a Java truststore, set ssl.truststore.location in the --command-config file. To convert a DER "
+            f"certificate, run `openssl x509 -in {ca} -out {ca}.pem`"
         )
-    raise ClientError(f"--ca {ca} holds no certificate in PEM: {cure}")
+    raise ClientError(f"--ca {ca} contains no PEM certificate. {cure}")
 
 
 def _own_pair(given: Sequence[tuple[str, Path]]) -> dict[str, str]:
@@ -483,14 +488,16 @@ def _own_pair(given: Sequence[tuple[str, Path]]) -> dict[str, str]:
     if alone and key_flag == "--key" and not key_path.exists():
         from kbroker.cli.habits import hint_for_key
 
-        raise ClientError(f"--key is a file with a key for TLS, and {key_path} is none; {hint_for_key()}")
+        raise ClientError(
+            f"--key expects a TLS private key file, but {key_path} is not a file; {hint_for_key()}"
+        )
     chain, key = _read(chain_path, chain_flag), _read(key_path, key_flag)
     if PRIVATE_KEY not in key:
-        cure = ": give its file as --key FILE" if alone and key_flag == "--cert" else ""
-        raise ClientError(f"{key_flag} {key_path} holds no private key in PEM{cure}")
+        cure = ". Pass the key with --key FILE" if alone and key_flag == "--cert" else ""
+        raise ClientError(f"{key_flag} {key_path} contains no PEM private key{cure}")
     if CERTIFICATE not in chain:
-        cure = ": give its file as --cert FILE" if alone and chain_flag == "--key" else ""
-        raise ClientError(f"{chain_flag} {chain_path} holds no certificate in PEM{cure}")
+        cure = ". Pass the certificate with --cert FILE" if alone and chain_flag == "--key" else ""
+        raise ClientError(f"{chain_flag} {chain_path} contains no PEM certificate{cure}")
     return {
         "ssl.keystore.type": PEM,
         "ssl.keystore.certificate.chain": chain,
@@ -510,7 +517,7 @@ def load_properties(path: Path | None, flag: str = "--command-config") -> dict[s
     except StartError as error:
         raise ClientError(str(error)) from None
     if next(iter(entries), "").startswith("{"):
-        raise ClientError(f"{flag} {path} is JSON: write a line NAME=VALUE for each option, without quotes")
+        raise ClientError(f"{flag} {path} is JSON. Use one NAME=VALUE line for each option, without quotes")
     return {
         f"{STRAY}{line}" if may_be_secret(name, value) else name: value
         for name, (value, line) in entries.items()
@@ -538,5 +545,5 @@ def read_file(path: Path, flag: str) -> bytes:
     except OSError as error:
         raise ClientError(f"{flag} {path} cannot be read: {error.strerror}") from None
     if len(data) > FILE_BYTES_MAX:
-        raise ClientError(f"{flag} {path} is larger than {FILE_BYTES_MAX >> 20} MiB: is it the right file?")
+        raise ClientError(f"{flag} {path} is larger than {FILE_BYTES_MAX >> 20} MiB. Is it the right file?")
     return data

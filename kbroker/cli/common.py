@@ -94,7 +94,7 @@ class Session:
             for node, error in sorted(cluster.silent.items()):
                 if isinstance(error, OtherCluster):
                     raise Failure(
-                        f"broker {node} is not at its advertised address: correct its advertised.listeners"
+                        f"broker {node} is not at its advertised address. Correct its advertised.listeners"
                     )
 
     def also_names(self, target: str) -> None:
@@ -139,7 +139,7 @@ def name_silent_brokers(cluster: Cluster) -> None:
     from kbroker.cli.fixes import say
 
     for node, error in sorted(cluster.silent.items()):
-        click.echo(printable(f"broker {node} is left out: {say(error)}"), err=True)
+        click.echo(printable(f"broker {node} is skipped: {say(error)}"), err=True)
 
 
 def _file_option(flag: str, help: str) -> Callable[[Any], Any]:
@@ -166,7 +166,7 @@ _LOGIN = (
     click.option("--tls", is_flag=True, is_eager=True, help="Connect with TLS."),
     _file_option("--ca", "The CA certificates to trust, in PEM [default: the system's]. Implies --tls."),
     _file_option("--cert", "The client certificate for mTLS, with its chain, in PEM. Implies --tls."),
-    _file_option("--key", "The client certificate's private key, in PEM [default: in the file of --cert]."),
+    _file_option("--key", "The client certificate's private key, in PEM [default: in the --cert file]."),
     click.option(
         "--sasl-user",
         metavar="NAME",
@@ -186,7 +186,8 @@ output_option = click.option(
     "--output",
     type=click.Choice(["text", "json"], case_sensitive=False),
     default="text",
-    help="text: tables on a terminal, tab-separated lines elsewhere; json: one document, or a line for each record.",
+    help="The output format. text prints tables on a terminal and tab-separated lines elsewhere. json prints "
+    "one document, or one line per record.",
 )
 _CONNECTION = (
     click.option(
@@ -196,8 +197,8 @@ _CONNECTION = (
         metavar="HOST:PORT",
         envvar="KBROKER_BOOTSTRAP",
         is_eager=True,
-        help="The bootstrap servers, separated by commas [default: the current profile, else localhost:9092; "
-        "env: KBROKER_BOOTSTRAP].",
+        help="The bootstrap servers, separated by commas [default: the current profile, otherwise "
+        "localhost:9092; env: KBROKER_BOOTSTRAP].",
     ),
     click.option(
         "--profile",
@@ -211,7 +212,7 @@ _CONNECTION = (
 )
 # For a subcommand that calls `confirm`. `remote` gives the value to the session.
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-CANNOT_ASK = "this command cannot ask while its input or output is redirected"
+CANNOT_ASK = "this command cannot ask for confirmation while its input or output is redirected"
 TEXT_BYTES_MAX = 32_767  # of a string in a request
 # Arguments that may be any bytes.
 NOT_CHECKED = ("key_separator", "form", "files", "record_key")
@@ -235,7 +236,7 @@ def refuse_dashes(ctx: click.Context, param: click.Parameter, value: Any) -> Any
     """A name, or several. What was pasted with a long dash would be one, and the option that was meant would not count."""
     for name in value if isinstance(value, tuple) else (value,):
         if name is not None and name.startswith(_DASHES):
-            words = f"{name!r} begins with a dash that is none of the keyboard's: type the option anew, with - or --"
+            words = f"{name!r} begins with a typographic dash. Retype the option with - or --"
             raise click.UsageError(words, ctx)
     return value
 
@@ -285,7 +286,7 @@ def login_options(command: F) -> F:
 def login_of(given: dict[str, Any]) -> ClientSettings:
     """Return the settings of `login_options`, whose addresses mean nothing. Raises ClientError."""
     return reach_of(
-        given | {"bootstrap": "unused.invalid"}, ask=lambda _, user: ask_password(f"Password of {user}")
+        given | {"bootstrap": "unused.invalid"}, ask=lambda _, user: ask_password(f"Password for {user}")
     )
 
 
@@ -304,11 +305,11 @@ def check_text(given: Any) -> None:
     except UnicodeDecodeError:
         words = data.decode("utf-8", "replace")
         raise click.UsageError(
-            f"{words!r} is not in UTF-8: is this terminal set to another encoding?"
+            f"{words!r} is not in UTF-8. Is this terminal set to another encoding?"
         ) from None
     if not given.isascii() and sys.getfilesystemencoding() == "ascii":
         raise click.UsageError(
-            f"{data.decode()!a} does not fit this locale, which has only ASCII: set PYTHONUTF8=1"
+            f"{data.decode()!a} cannot be represented in this ASCII-only locale. Set PYTHONUTF8=1"
         )
     if len(data) > TEXT_BYTES_MAX:
         raise click.UsageError(f"'{given[:20]}...' is longer than {TEXT_BYTES_MAX:,} bytes, Kafka's limit")
@@ -323,7 +324,7 @@ def confirm(target: str, question: str, kind: Question, *, yes: bool) -> None:
     if action is Action.REFUSE:
         raise Failure(
             printable(
-                f"nothing was changed in {target}: {CANNOT_ASK}, so give --yes to {question.removesuffix('?')}"
+                f"nothing was changed in {target}: {CANNOT_ASK}. Pass --yes to {question.removesuffix('?')}"
             )
         )
     if action is Action.ASK and not agrees(f"{target}: {question}"):
@@ -452,7 +453,7 @@ def run(
     with stdout_written():
         try:
             reach = reach_of(
-                connection, ask=lambda target, user: ask_password(f"{target}: password of {user}")
+                connection, ask=lambda target, user: ask_password(f"{target}: password for {user}")
             )
             for line in reach.notice.splitlines():
                 click.echo(printable(line), err=True)
@@ -482,7 +483,7 @@ def _explained(error: Exception, connection: dict[str, Any], reach: ClientSettin
                 f"{error}. A profile has the settings for this address. Replace the connection options, such as -b "
                 f"and --tls, with `--profile {name}`, or pass the CA's certificate with `--ca FILE`."
             )
-        return f"{error}; a profile has the settings for this address: connect with --profile {name}"
+        return f"{error}. A profile has the settings for this address. Connect with --profile {name}"
     message, file = say(error, profile=profile), connection.get("command_config")
     if cause is Cause.PASSWORD_REFUSED and file and has_backslash_in_password(Path(file)):
         return (

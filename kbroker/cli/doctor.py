@@ -34,18 +34,20 @@ CHECK_WIDTH = 24
     "--connect-to",
     multiple=True,
     metavar="HOST:PORT=HOST:PORT",
-    help="Connect to the second address in place of the first, which the certificate must still name. Repeatable.",
+    help="Connect to the second address instead of the first. The certificate must still match the first "
+    "address. Repeatable.",
 )
 @click.option(
     "--bucket",
     metavar="URL",
-    help="Probe this bucket instead of a cluster, with the keys of this machine: send each kind of request that a "
-    "broker needs, and say whether the store suits the backup and tiering. Writes only below URL/probes/.",
+    help="Check this bucket instead of a cluster, using this machine's credentials. Sends each kind of request "
+    "that a broker needs, and reports whether the store supports backup and tiering. Writes only under "
+    "URL/probes/.",
 )
 @click.option(
     "--bucket-pages",
     is_flag=True,
-    help="With --bucket, also check a listing of two pages. Writes and deletes 1,000 small objects, on Azure 5,000.",
+    help="With --bucket, also check a two-page listing. Writes and deletes 1,000 small objects (5,000 on Azure).",
 )
 @click.option(
     "--schema-registry",
@@ -67,8 +69,8 @@ async def doctor(
 ) -> None:
     """Diagnose the connection to a cluster.
 
-    Names, connections, TLS, versions, every advertised address, then a record there and back, in a topic that is deleted
-    afterwards. The exit code is 1 if anything failed.
+    Checks host names, connections, TLS, API versions and every advertised address. Then writes a record to a temporary
+    topic, reads it back, and deletes the topic. Exits with status 1 if any check fails.
 
     \b
     Examples:
@@ -86,7 +88,8 @@ async def doctor(
     routes = dict(map(_route, connect_to))
     if routes and session.reach.profile and session.reach.sasl is not None:
         raise click.UsageError(
-            "--connect-to would send the profile's login to another address: give -b and the login in its place"
+            "--connect-to would send the profile's login to another address. Pass -b and the login options "
+            "instead of the profile"
         )
     walks = [
         examine(session.reach, trip, routes)

@@ -10,55 +10,64 @@ from kbroker.client.errors import SENTENCES, Cause, ClientError, TopicError
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import DECOMPRESSED_MAX_OPTION
 
-_GIVE_CERTIFICATE = "give one by --cert FILE, and --key FILE where the key is in a file of its own"
-ADD_NAME = "or have this one put into its subjectAltName"
-CUT_OFF = "A broker that is cut off from the controller closes connections too: start the missing voters"
+_GIVE_CERTIFICATE = "pass a certificate with --cert FILE, and add --key FILE if the key is in a separate file"
+ADD_NAME = "or add this name to the certificate's subjectAltName"
+CUT_OFF = (
+    "A broker that is cut off from the controller also closes connections. In that case, start the missing "
+    "voters"
+)
 
 # {} stands for the error's detail, or for the command that `fix_of` makes of it.
 FIXES = {
-    Cause.TLS_EXPECTED: f"if it is a TLS listener, say --tls. {CUT_OFF}",
-    Cause.TLS_UNEXPECTED: "if it is a listener without TLS, leave out --tls, and --ca, --cert and --key, which imply it",
-    Cause.SILENT_WITHOUT_TLS: "is the broker hung, or this a TLS listener (--tls)?",
-    Cause.CLOSED_AFTER_HANDSHAKE: f"if it asks for a client certificate, {_GIVE_CERTIFICATE}. {CUT_OFF}",
+    Cause.TLS_EXPECTED: f"if it is a TLS listener, pass --tls. {CUT_OFF}",
+    Cause.TLS_UNEXPECTED: (
+        "if the listener does not use TLS, remove --tls and the options that imply it (--ca, --cert and --key)"
+    ),
+    Cause.SILENT_WITHOUT_TLS: "check whether the broker is hung. If this is a TLS listener, pass --tls",
+    Cause.CLOSED_AFTER_HANDSHAKE: f"if the broker requires a client certificate, {_GIVE_CERTIFICATE}. {CUT_OFF}",
     # The least that must be trusted comes first: a CA's certificate means all whom it signs.
     Cause.BROKER_CERTIFICATE_UNTRUSTED: (
-        "give the broker's certificate, or that of the authority that issued it, as --ca FILE"
+        "pass the broker's certificate or its CA certificate with --ca FILE"
     ),
-    Cause.BROKER_CERTIFICATE_EXPIRED: "renew it, on the broker and in --ca, or set this machine's clock right",
-    Cause.BROKER_CERTIFICATE_NOT_YET_VALID: "set the clocks of both machines right",
+    Cause.BROKER_CERTIFICATE_EXPIRED: (
+        "renew the certificate on the broker and in --ca, or correct this machine's clock"
+    ),
+    Cause.BROKER_CERTIFICATE_NOT_YET_VALID: "correct the clocks on both machines",
     Cause.BROKER_CERTIFICATE_FOR_OTHER_NAMES: (
-        f"give a name that is in it, as -b or in the broker's advertised.listeners, {ADD_NAME}"
+        f"use one of the certificate's names in -b or in the broker's advertised.listeners, {ADD_NAME}"
     ),
-    Cause.BROKER_CERTIFICATE_REVOKED: "give that broker a new certificate",
-    Cause.BROKER_CERTIFICATE_FAULTY: "give that broker a new certificate without this fault",
+    Cause.BROKER_CERTIFICATE_REVOKED: "install a new certificate on that broker",
+    Cause.BROKER_CERTIFICATE_FAULTY: "install a corrected certificate on that broker",
     Cause.CLIENT_CERTIFICATE_MISSING: _GIVE_CERTIFICATE,
     Cause.CLIENT_CERTIFICATE_UNTRUSTED: (
-        "give one by --cert that an authority in its ssl.truststore has signed, with its chain, or have ours put there"
+        "use --cert to pass a certificate and chain signed by a CA in the broker's ssl.truststore, or add your "
+        "CA to that truststore"
     ),
     Cause.CLIENT_CERTIFICATE_EXPIRED: "renew the certificate in --cert",
-    Cause.CLIENT_CERTIFICATE_REVOKED: "give another by --cert",
-    Cause.CLIENT_CERTIFICATE_REFUSED: "see the broker's log, and give another by --cert",
-    Cause.SASL_EXPECTED: "give --sasl-user NAME, or a file with security.protocol and sasl.* for --command-config",
-    Cause.SASL_UNEXPECTED: "use the port of a SASL listener, or leave out --sasl-user and security.protocol=SASL_*",
+    Cause.CLIENT_CERTIFICATE_REVOKED: "pass a different certificate with --cert",
+    Cause.CLIENT_CERTIFICATE_REFUSED: "see the broker's log, and pass a different certificate with --cert",
+    Cause.SASL_EXPECTED: "pass --sasl-user NAME, or set security.protocol and sasl.* in a --command-config file",
+    Cause.SASL_UNEXPECTED: "use the port of a SASL listener, or remove --sasl-user and security.protocol=SASL_*",
     Cause.MECHANISM_NOT_OFFERED: "set --sasl-mechanism (sasl.mechanism) to {}",
     Cause.CREDENTIALS_MISSING: (
-        "give --sasl-user NAME and $KBROKER_PASSWORD, or sasl.username and sasl.password (or sasl.jaas.config) "
-        "in a file for --command-config"
+        "pass --sasl-user NAME and set $KBROKER_PASSWORD, or set sasl.username and sasl.password (or "
+        "sasl.jaas.config) in a --command-config file"
     ),
-    Cause.TOKEN_ENDPOINT_MISSING: "set it to https://HOST/PATH or file:/PATH in a file for --command-config",
-    Cause.PASSWORD_REFUSED: "check the user and the password, or see the reason in the broker's log",
+    Cause.TOKEN_ENDPOINT_MISSING: "set it to https://HOST/PATH or file:/PATH in a --command-config file",
+    Cause.PASSWORD_REFUSED: "check the username and password, or see the reason in the broker's log",
     Cause.TOKEN_REFUSED: "check the token, or see the reason in the broker's log",
     Cause.BROKER_NOT_AUTHENTICATED: "check that this is the right broker",
-    Cause.PARTITION_MISSING: "{} adds partitions",
+    Cause.PARTITION_MISSING: "to add partitions, run `{}`",
     Cause.OTHER_ASSIGNOR: "choose another --group",
-    Cause.REGISTRY_MISSING: "give its address as --schema-registry URL, or in $KBROKER_SCHEMA_REGISTRY",
-    Cause.REGISTRY_UNREACHABLE: "start it, or give its address as --schema-registry URL",
+    Cause.REGISTRY_MISSING: "pass the registry's address with --schema-registry URL, or set $KBROKER_SCHEMA_REGISTRY",
+    Cause.REGISTRY_UNREACHABLE: "start the registry, or pass its address with --schema-registry URL",
     Cause.REGISTRY_CERTIFICATE_REFUSED: (
-        "check the name in its address, and give its authority as --ca FILE or as schema.registry.ssl.truststore.location"
+        "check the registry's host name, and specify its CA with --ca FILE or schema.registry.ssl.truststore.location"
     ),
     Cause.REGISTRY_LOGIN_REFUSED: (
-        "give USER:PASSWORD in $KBROKER_SCHEMA_REGISTRY_LOGIN, or as basic.auth.user.info in a file for --command-config; "
-        "KBROKER_SCHEMA_REGISTRY_LOGIN=SASL_INHERIT sends it the SASL user and password, which kbroker's registry takes"
+        "set USER:PASSWORD in $KBROKER_SCHEMA_REGISTRY_LOGIN, or as basic.auth.user.info in a --command-config "
+        "file. To send the SASL username and password, which kbroker's registry accepts, set "
+        "KBROKER_SCHEMA_REGISTRY_LOGIN=SASL_INHERIT"
     ),
 }
 # A connection without any settings fails in these ways at a secured listener.
@@ -75,12 +84,12 @@ def say(error: BaseException, *, profile: str = "") -> str:
     cause = error.cause if isinstance(error, ClientError) else None
     if profile and cause and _FLAG_REFUSED_BESIDE_A_PROFILE.search(fix):
         fix = (
-            f"{fix.rstrip('.')}; with profile {profile}, such flags belong to "
-            f"`kbroker profile create {profile} --replace`"
+            f"{fix.rstrip('.')}. Because you are using profile {profile}, pass these options to `kbroker "
+            f"profile create {profile} --replace`"
         )
-    behind = f"; {fix}" if fix else ""
+    behind = f". {fix[0].upper()}{fix[1:]}" if fix else ""
     if not isinstance(error, KafkaError):
-        return f"{error}{behind}"
+        return f"{str(error).rstrip('.')}{behind}" if fix else str(error)
     words = error.message or SENTENCES.get(error.code)
     return f"{words.rstrip('.')}{behind} ({error.code.name})" if words else error.code.name
 
@@ -98,14 +107,12 @@ def fix_of(error: BaseException) -> str:
         return ""
     if isinstance(error, TopicError) and error.code == ErrorCode.INVALID_REPLICATION_FACTOR:
         create = line("topic create", error.topic, options=["--replication-factor", "1"])
-        return f"lower it, or say how many replicas: {create}"
+        return f"lower that setting, or create the topic with `{create}`"
     # Each check of `doctor` has its own advice, and applications need no access to its temporary topic or its group.
     if error.code in RESOURCE_OF_DENIAL and invocation.subcommand != "doctor":
-        return f"an administrator grants it by {command_to_grant(RESOURCE_OF_DENIAL[error.code], invocation)}"
+        return f"ask an administrator to run `{command_to_grant(RESOURCE_OF_DENIAL[error.code], invocation)}`"
     # No topic config raises the limit of decompressed bytes.
     if error.code == ErrorCode.MESSAGE_TOO_LARGE and DECOMPRESSED_MAX_OPTION not in (error.message or ""):
         topic = invocation.arguments["topic"] if invocation.subcommand == "produce" else "TOPIC"
-        return (
-            f"{line('topic alter', topic, options=['--config', 'max.message.bytes=N'])} lets larger ones in"
-        )
+        return f"to allow larger batches, run `{line('topic alter', topic, options=['--config', 'max.message.bytes=N'])}`"
     return ""

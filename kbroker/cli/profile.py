@@ -31,10 +31,14 @@ REGISTRY_URL = "schema.registry.url"
 PROFILES = Table(
     "One row for each profile.",
     Column("profile", "profile", "The profile's name."),
-    Column("current", "current", "Whether subcommands that name no cluster use it."),
-    Column("bootstrap_servers", "brokers", "Its bootstrap servers; unknown if its file cannot be read."),
-    Column("schema_registry", "schema registry", "The address of its registry, if it has one."),
-    Column("read_only", "read-only", "Whether it refuses changes."),
+    Column("current", "current", "Whether subcommands use this profile when no cluster is specified."),
+    Column(
+        "bootstrap_servers",
+        "brokers",
+        "The bootstrap servers, or unknown if the profile's file cannot be read.",
+    ),
+    Column("schema_registry", "schema registry", "The schema registry's address, if the profile has one."),
+    Column("read_only", "read-only", "Whether the profile is read-only."),
 )
 
 name_argument = click.argument("name", shell_complete=complete_profiles)
@@ -44,8 +48,8 @@ name_argument = click.argument("name", shell_complete=complete_profiles)
 def profile() -> None:
     """Save connections to clusters under a name, and switch between them.
 
-    A subcommand uses the profile of --profile, else that of $KBROKER_PROFILE, else the current one. The last two apply
-    only without -b, $KBROKER_BOOTSTRAP and --command-config.
+    The order of precedence is --profile, then $KBROKER_PROFILE, then the current profile. The last two apply
+    only if none of -b, $KBROKER_BOOTSTRAP and --command-config is set.
     """
 
 
@@ -56,7 +60,7 @@ def profile() -> None:
     "--bootstrap-server",
     "bootstrap",
     metavar="HOST:PORT",
-    help="The bootstrap servers, separated by commas [default: those of --command-config].",
+    help="The bootstrap servers, separated by commas [default: from --command-config].",
 )
 @login_options
 @click.option(
@@ -66,14 +70,14 @@ def profile() -> None:
 )
 @click.option("--read-only", is_flag=True, help="Refuse everything that changes the cluster or its registry.")
 @click.option("--use", is_flag=True, help="Also make it the current profile.")
-@click.option("--replace", is_flag=True, help="Overwrite a profile of this name.")
+@click.option("--replace", is_flag=True, help="Overwrite an existing profile with this name.")
 @local
 def create(
     name: str, schema_registry: str | None, read_only: bool, use: bool, replace: bool, **flags: Any
 ) -> None:
-    """Create a profile. The file of --command-config and the password are copied into it.
+    """Create a profile. The --command-config file and the password are copied into it.
 
-    The cluster is not contacted: `kbroker doctor --profile NAME` tests the connection.
+    The cluster is not contacted. To test the connection, run `kbroker doctor --profile NAME`.
 
     \b
     Examples:
@@ -86,7 +90,7 @@ def create(
 
     store = Profiles()
     if os.path.lexists(store.file_of(name)) and not replace:
-        raise Failure(f"the profile {name} exists already: add --replace to overwrite it")
+        raise Failure(f"the profile {name} already exists. Add --replace to overwrite it")
     options = with_flags(load_properties(flags["command_config"]), flags)
     if schema_registry is not None:
         options[REGISTRY_URL] = schema_registry
@@ -100,13 +104,17 @@ def create(
     click.echo(printable(f"created profile {name} in {file}"))
     if was_read_only and not _is_read_only(file):
         click.echo(
-            f"warning: profile {name} was read-only, and now allows changes: repeat this with --read-only to keep that",
+            f"warning: profile {name} was read-only, and now allows changes. To keep it read-only, repeat the "
+            "command with --read-only",
             err=True,
         )
     if use:
         _use(store, name)
     elif store.current() != name:
-        click.echo(f"use it with --profile {name}, or by default after: kbroker profile use {name}", err=True)
+        click.echo(
+            f"use it with --profile {name}, or make it the default with `kbroker profile use {name}`",
+            err=True,
+        )
 
 
 def _is_read_only(file: Path) -> bool:
@@ -127,7 +135,7 @@ def _checked(options: dict[str, str], file: Path) -> dict[str, str]:
     from kbroker.client.schemas.settings import registry_settings
 
     def ask_for(target: str, user: str) -> str:
-        question = f"Password of {user} (none: ask at each use)"
+        question = f"Password for {user} (leave empty to be asked each time)"
         return ask_password(question, default="", show_default=False) if sys.stdin.isatty() else ""
 
     lacks_password = "sasl.username" in options and not options.keys() & {"sasl.password", "sasl.jaas.config"}
@@ -151,7 +159,9 @@ def _checked(options: dict[str, str], file: Path) -> dict[str, str]:
     except ClientError as error:
         if not (lacks_password and error.cause is Cause.CREDENTIALS_MISSING and options["sasl.username"]):
             raise
-        click.echo("no password is stored: subcommands ask for it, or take $KBROKER_PASSWORD", err=True)
+        click.echo(
+            "no password is stored. Subcommands will prompt for it, or read $KBROKER_PASSWORD", err=True
+        )
         return options
     login = settings.sasl
     if login is not None and login.password and lacks_password:
@@ -213,15 +223,15 @@ def _use(store: Profiles, name: str) -> None:
     store.set_current(name)
     click.echo(f"the current profile is {name}")
     if os.environ.get("KBROKER_BOOTSTRAP"):
-        click.echo("warning: KBROKER_BOOTSTRAP overrides it in this shell: unset that variable", err=True)
+        click.echo("warning: KBROKER_BOOTSTRAP overrides it in this shell. Unset that variable", err=True)
     if store.in_effect() != name:
-        click.echo(f"warning: {profiles.VARIABLE} overrides it in this shell: unset that variable", err=True)
+        click.echo(f"warning: {profiles.VARIABLE} overrides it in this shell. Unset that variable", err=True)
 
 
 @profile.command()
 @local
 def clear() -> None:
-    """Use no profile by default, so that subcommands ask localhost:9092 again.
+    """Unset the current profile, so that subcommands connect to localhost:9092 again.
 
     \b
     Examples:
@@ -247,7 +257,7 @@ def print_(name: str | None, output: str) -> None:
 
     store = Profiles()
     if name is None and (name := store.in_effect()) is None:
-        raise Failure("there is no current profile: name one of `kbroker profile list`")
+        raise Failure("there is no current profile. Specify a profile from `kbroker profile list`")
     file = store.existing(name)
     options = without_secrets(load_properties(file, "the profile"))
     if output == "json":
@@ -275,4 +285,4 @@ def delete(name: str, yes: bool) -> None:
     store.delete(name)
     click.echo(f"deleted profile {name}")
     if was_current:
-        click.echo("there is no current profile now, so subcommands ask localhost:9092", err=True)
+        click.echo("there is no current profile now, so subcommands connect to localhost:9092", err=True)

@@ -30,7 +30,9 @@ def with_flags(properties: Mapping[str, str], flags: Mapping[str, Any]) -> dict[
     servers = options.pop(BOOTSTRAP, of_librdkafka)
     options = {BOOTSTRAP: servers if flags["bootstrap"] is None else flags["bootstrap"], **options}
     if not options[BOOTSTRAP].strip():
-        raise ClientError(f"a profile needs its brokers: give -b HOST:PORT, or a file with {BOOTSTRAP}")
+        raise ClientError(
+            f"a profile needs bootstrap servers. Pass -b HOST:PORT, or a file that sets {BOOTSTRAP}"
+        )
     protocol = options.get("security.protocol", "").strip().upper()
     has_tls = any(flags[name] for name in ("tls", "ca", "cert", "key"))
     has_sasl = flags["sasl_user"] is not None or flags["sasl_mechanism"]

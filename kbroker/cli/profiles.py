@@ -55,7 +55,7 @@ class Profiles:
         """Return the place of a profile, whether it exists or not."""
         if not _NAME.fullmatch(name):
             raise ClientError(
-                f"{name[:80]!r} cannot be the name of a profile: use up to 64 letters, digits, '.', '_' and '-'"
+                f"{name[:80]!r} is not a valid profile name. Use up to 64 letters, digits, '.', '_' and '-'"
             )
         return self.folder / f"{name}{SUFFIX}"
 
@@ -67,7 +67,8 @@ class Profiles:
 
             names = self.names()
             hint = (
-                did_you_mean(name, names, otherwise=", ".join(names)) or ": kbroker profile create adds one"
+                did_you_mean(name, names, otherwise=", ".join(names))
+                or ". Create one with `kbroker profile create`"
             )
             raise ClientError(f"there is no profile {name}{named_by}{hint}")
         return file
@@ -85,7 +86,7 @@ class Profiles:
         try:
             return read_text(str(file)).strip() or None
         except StartError as error:
-            raise ClientError(f"{error}; kbroker profile clear removes it") from None
+            raise ClientError(f"{error}. To remove the file, run `kbroker profile clear`") from None
 
     def in_effect(self) -> str | None:
         """Return the profile of a subcommand that names no cluster. An empty variable turns profiles off."""
@@ -139,7 +140,7 @@ class Profiles:
                 Path(temporary).unlink(missing_ok=True)
         except OSError as error:
             raise ClientError(
-                f"{file} cannot be written: {error.strerror}; XDG_CONFIG_HOME names another place"
+                f"{file} cannot be written: {error.strerror}. Set XDG_CONFIG_HOME to use another directory"
             ) from None
 
     def _remove(self, file: Path) -> None:
@@ -168,20 +169,21 @@ def choose(options: Mapping[str, Any], environment: Mapping[str, str] = os.envir
         mixed += ["--command-config"] * (options["command_config"] is not None) + login
         if mixed:
             raise click.UsageError(
-                f"--profile names the whole connection: leave out {mixed[0]}, or --profile"
+                f"--profile sets all connection options. Remove either {mixed[0]} or --profile"
             )
         if not name.strip():
             raise click.UsageError(
-                "--profile is empty: give a name, or leave it out (is a shell's variable not set?)"
+                "--profile is empty, possibly because a shell variable is not set. Specify a name, or omit the option"
             )
         return Choice(name, profiles.existing(name), is_typed=True)
     if has_address or options["command_config"] is not None or (name := profiles.in_effect()) is None:
         return None
     if login:
         raise click.UsageError(
-            f"the profile {name} names the whole connection: leave out {login[0]}, or name the cluster with -b HOST:PORT"
+            f"the profile {name} sets all connection options. Remove {login[0]}, or specify the cluster with "
+            "-b HOST:PORT"
         )
-    named_by = f", which {VARIABLE} names" if VARIABLE in environment else ", which is the current one"
+    named_by = f", which is set in {VARIABLE}" if VARIABLE in environment else ", which is the current one"
     return Choice(
         name, profiles.existing(name, named_by), is_typed=False, by_variable=VARIABLE in environment
     )
@@ -193,4 +195,6 @@ def exposure_of(file: Path) -> str:
         is_open = file.stat().st_mode & 0o077 and file.resolve().parent.stat().st_mode & 0o011
     except OSError:
         return ""  # reading it says why
-    return f"warning: other users have access to {file}: run chmod 600 on it" if is_open else ""
+    return (
+        f"warning: other users have access to {file}. Restrict the file with `chmod 600`" if is_open else ""
+    )

@@ -57,7 +57,7 @@ async def ignored(cluster: Cluster, acls: Sequence[Acl]) -> list[Acl]:
 async def create(cluster: Cluster, acls: Sequence[Acl]) -> None:
     """Create ACLs; KafkaError for the first that is refused. None is created if the cluster would ignore one."""
     for acl in await ignored(cluster, acls):
-        why = f"this cluster does not match networks such as {acl.host}: {UPGRADE}"
+        why = f"this cluster does not support ACLs for networks such as {acl.host}. To use them, {UPGRADE}"
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, why)
     creations = [
         AclCreation(

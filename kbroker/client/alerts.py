@@ -6,19 +6,19 @@ from kbroker.client.errors import Cause
 
 # By the end of OpenSSL's reasons.
 _ALERTS = (
-    ("CERTIFICATE_REQUIRED", "it asks for a client certificate", Cause.CLIENT_CERTIFICATE_MISSING),
-    ("CERTIFICATE_EXPIRED", "our certificate has expired, it says", Cause.CLIENT_CERTIFICATE_EXPIRED),
-    ("UNKNOWN_CA", "it does not trust the authority of our certificate", Cause.CLIENT_CERTIFICATE_UNTRUSTED),
-    ("CERTIFICATE_REVOKED", "our certificate is revoked, it says", Cause.CLIENT_CERTIFICATE_REVOKED),
+    ("CERTIFICATE_REQUIRED", "it requires a client certificate", Cause.CLIENT_CERTIFICATE_MISSING),
+    ("CERTIFICATE_EXPIRED", "the client certificate has expired", Cause.CLIENT_CERTIFICATE_EXPIRED),
+    ("UNKNOWN_CA", "it does not trust the client certificate's CA", Cause.CLIENT_CERTIFICATE_UNTRUSTED),
+    ("CERTIFICATE_REVOKED", "the client certificate has been revoked", Cause.CLIENT_CERTIFICATE_REVOKED),
     (
         "BAD_CERTIFICATE",
-        "it does not accept our certificate, or there is none",
+        "the client certificate was rejected or is missing",
         Cause.CLIENT_CERTIFICATE_MISSING,
     ),
-    ("CERTIFICATE_UNKNOWN", "it does not accept our certificate", Cause.CLIENT_CERTIFICATE_REFUSED),
+    ("CERTIFICATE_UNKNOWN", "the client certificate was rejected", Cause.CLIENT_CERTIFICATE_REFUSED),
     (
         "ALERT_HANDSHAKE_FAILURE",
-        "it ends the handshake; it may ask for a client certificate",
+        "the handshake failed, possibly because a client certificate is required",
         Cause.CLIENT_CERTIFICATE_MISSING,
     ),
 )

@@ -54,14 +54,14 @@ async def create_point(cluster: Cluster, timeout_seconds: float = TIMEOUT_SECOND
             why = str(error)
         except KafkaError as error:
             if error.code == ErrorCode.NOT_CONTROLLER:
-                why = "no broker is the controller; `kbroker cluster status` shows which voters are missing"
+                why = "no broker is the controller. To see which voters are missing, run `kbroker cluster status`"
             elif error.code == ErrorCode.REQUEST_TIMED_OUT:
                 why = error.message or error.code.name
             else:
                 raise
         if time.monotonic() + RETRY_SECONDS >= deadline:
             raise KafkaError(
-                ErrorCode.REQUEST_TIMED_OUT, f"no whole restore point within {timeout_seconds:g} s: {why}"
+                ErrorCode.REQUEST_TIMED_OUT, f"no complete restore point within {timeout_seconds:g} s: {why}"
             )
         await asyncio.sleep(RETRY_SECONDS)
 
@@ -73,8 +73,8 @@ async def _ask_controller(cluster: Cluster, seconds: float) -> RestorePoint:
     controller = await cluster.broker(cluster.controller_id, patient=True)
     if not controller.offers(CreateRestorePointRequest):
         raise TooOld(
-            f"the controller at {controller.address} makes no restore point on request: that needs kbroker 0.11 or "
-            "later on all brokers"
+            f"the controller at {controller.address} cannot create restore points on request. This requires "
+            "kbroker 0.11 or later on all brokers"
         )
     request = CreateRestorePointRequest(timeout_ms=min(int(seconds * 1000), _TIMEOUT_MS_MAX))
     answer = await controller.ask(request, within=seconds + cluster.short_wait_seconds)
@@ -114,8 +114,8 @@ async def missing_url_warnings(cluster: Cluster) -> list[str]:
     backups = {node: each for node, each in responses.items() if each is not None and not each.error_code}
     urls = Counter(each.url for each in backups.values() if each.url)
     return [
-        f"broker {node} has no bucket, so no restore point is whole while it leads a partition: "
-        f"restart it with kbroker.bucket.url={urls.most_common(1)[0][0]}"
+        f"broker {node} has no bucket, so no restore point is complete while it leads a partition. Restart it "
+        f"with kbroker.bucket.url={urls.most_common(1)[0][0]}"
         for node, each in backups.items()
         if urls and not each.url
     ]
@@ -146,4 +146,4 @@ async def left_out_warnings(cluster: Cluster, changes: Mapping[str, Mapping[str,
 
 def left_out_text(topics: Sequence[str]) -> str:
     """Return the sentence that names the topics which a restore point leaves out."""
-    return f"the point has no records of these topics, which have {COPY_DISABLE}=true: {', '.join(topics)}"
+    return f"the restore point has no records from these topics, which have {COPY_DISABLE}=true: {', '.join(topics)}"

@@ -26,7 +26,7 @@ class Damaged(ClientError):
 def body_of(batch: RecordBatch, decompressed_max: int = DECOMPRESSED_BYTES_MAX) -> bytes:
     """Return a batch's plain body. Raises Damaged."""
     if not batch.crc_ok:
-        raise _whole_batch(batch, "is damaged: its checksum does not fit")
+        raise _whole_batch(batch, "is damaged: its checksum does not match")
     try:
         return plain_body(batch, decompressed_max)
     except KafkaError as error:

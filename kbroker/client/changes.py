@@ -45,8 +45,8 @@ class Changes:
         """Raise ReadOnly if changes are forbidden."""
         if self.read_only_by:
             raise ReadOnly(
-                f"{self.read_only_by} is read-only, so {consequence}: use another profile, or remove {READ_ONLY} from "
-                "its file"
+                f"{self.read_only_by} is read-only, so {consequence}. Use another profile, or remove "
+                f"{READ_ONLY} from its file"
             )
 
 

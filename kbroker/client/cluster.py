@@ -61,12 +61,15 @@ GROUP, TRANSACTION = 0, 1  # FindCoordinator's kinds of keys
 
 # Why there is no such topic, by what the broker answers.
 _WITHOUT = {
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you may not use or create the topic {name!r}",
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you are not authorized to use or create the topic {name!r}",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no topic {name!r}",
-    ErrorCode.INVALID_REPLICATION_FACTOR: "there is no topic {name!r}, and the broker cannot create it: its "
-    "default.replication.factor is more than there are brokers",
-    ErrorCode.INVALID_TOPIC_EXCEPTION: "{name!r} cannot be the name of a topic: that has letters of ASCII, digits, "
-    "'.', '_' and '-' alone, 249 at most",
+    ErrorCode.INVALID_REPLICATION_FACTOR: (
+        "there is no topic {name!r}, and the broker cannot create it because its default.replication.factor "
+        "exceeds the number of brokers"
+    ),
+    ErrorCode.INVALID_TOPIC_EXCEPTION: (
+        "{name!r} is not a valid topic name. Use up to 249 ASCII letters, digits, '.', '_' and '-'"
+    ),
 }
 
 
@@ -216,7 +219,7 @@ class Cluster:
             address = self.brokers.get(node_id)
         if address is None:
             raise ClientError(
-                f"there is no broker {node_id}: choose among {', '.join(map(str, sorted(self.brokers)))}"
+                f"there is no broker {node_id}. Choose from {', '.join(map(str, sorted(self.brokers)))}"
             )
         return await self._reach(node_id, address, patient=patient)
 
@@ -240,12 +243,12 @@ class Cluster:
             except TimeoutError:
                 self._give_up(node)
         raise GivenUp(
-            f"broker {node} at {address} did not answer within {self.short_wait_seconds:g} s; is it hung, or behind a "
-            "firewall?"
+            f"broker {node} at {address} did not respond within {self.short_wait_seconds:g} s. Is it hung, or "
+            "behind a firewall?"
         )
 
     def _give_up(self, node: int) -> None:
-        self.silent[node] = GivenUp(f"no answer within {self.short_wait_seconds:g} s")
+        self.silent[node] = GivenUp(f"no response within {self.short_wait_seconds:g} s")
 
     async def controller(self) -> Connection:
         """The connection for changes: the controller, else any broker."""
@@ -278,7 +281,9 @@ class Cluster:
         request = FindCoordinatorRequest(key=transactional_id, key_type=TRANSACTION)
         answer = await (await self.any()).ask(request, oldest=1, newest=3)
         if answer.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE:
-            raise KafkaError(ErrorCode(answer.error_code), f"no broker coordinates {transactional_id!r} now")
+            raise KafkaError(
+                ErrorCode(answer.error_code), f"no coordinator is available for {transactional_id!r}"
+            )
         raise_error(answer)
         return int(answer.node_id)
 
@@ -295,9 +300,11 @@ class Cluster:
         if node < 0:
             count = self._partitions.get(topic, 0)
             if partition >= count:
-                raise ClientError(f"topic {topic} has no partition {partition}: it has {count}")
+                raise ClientError(
+                    f"topic {topic} has no partition {partition} (its partition count is {count})"
+                )
             raise KafkaError(
-                ErrorCode.LEADER_NOT_AVAILABLE, f"partition {partition} of {topic} has no leader now"
+                ErrorCode.LEADER_NOT_AVAILABLE, f"partition {partition} of {topic} currently has no leader"
             )
         return node
 

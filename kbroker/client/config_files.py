@@ -75,7 +75,8 @@ def client_texts(access: ClientAccess) -> dict[str, str]:
         "librdkafka.json": _json(librdkafka),
         "kafka-python.json": _json(python),
         "java-producer.properties": properties_text(
-            "For Java producers that soon leave a silent broker: docs/clients.md has the price.",
+            "For Java producers that fail over quickly from an unresponsive broker. See docs/clients.md for "
+            "the trade-offs.",
             java | JAVA_PRODUCER,
         ),
         "librdkafka-producer.json": _json(librdkafka | LIBRDKAFKA_PRODUCER),

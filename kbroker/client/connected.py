@@ -45,11 +45,11 @@ async def list_clients(cluster: Cluster, seconds: int, topic: str | None = None)
     await (cluster.metadata([]) if topic is None else cluster.topic(topic))
     missing = dict.fromkeys(await fenced_brokers(cluster), "it is down or fenced")
     responses = await cluster.ask_each(list(cluster.brokers), ask)
-    missing |= {node: f"it is silent ({error})" for node, error in cluster.silent.items()}
+    missing |= {node: f"it is not responding ({error})" for node, error in cluster.silent.items()}
     gaps, found, windows = [], {}, {}
     for node, response in responses.items():
         if response is None:
-            missing[node] = "it is too old (before kbroker 0.20), or no kbroker"
+            missing[node] = "it is too old (before kbroker 0.20), or is not kbroker"
         elif response.error_code:
             missing[node] = response.error_message or f"error {response.error_code}"
         else:
@@ -57,8 +57,8 @@ async def list_clients(cluster: Cluster, seconds: int, topic: str | None = None)
             found[node], windows[node] = response.clients, response.window_ms // 1000
             if response.left_out:
                 gaps.append(
-                    f"broker {node} lists only its {len(response.clients):,} busiest clients, "
-                    f"and leaves out {response.left_out:,}"
+                    f"broker {node} lists only its {len(response.clients):,} busiest clients, and omits "
+                    f"{response.left_out:,}"
                 )
     gaps += [f"the clients of broker {node} are missing: {why}" for node, why in sorted(missing.items())]
     rows = rows_of(found)

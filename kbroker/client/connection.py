@@ -113,12 +113,13 @@ class Connection:
         """The newest version that both sides know, within bounds. TooOld where there is none."""
         ours, theirs = request.VALID, self.versions.get(request.API_KEY)
         if theirs is None:
-            raise TooOld(f"the broker at {self.address} does not offer {APIS[request.API_KEY][1]}")
+            raise TooOld(f"the broker at {self.address} does not support {APIS[request.API_KEY][1]}")
         version = min(ours[1], theirs[1], newest)
         if version < max(ours[0], theirs[0], oldest):
             raise TooOld(
-                f"the broker at {self.address} speaks {APIS[request.API_KEY][1]} {theirs[0]} to {theirs[1]}, "
-                f"and {max(ours[0], oldest)} to {min(ours[1], newest)} is needed: its Kafka is too old or too new"
+                f"the broker at {self.address} supports {APIS[request.API_KEY][1]} versions {theirs[0]} to "
+                f"{theirs[1]}, but this command needs {max(ours[0], oldest)} to {min(ours[1], newest)}. Its "
+                "Kafka version is too old or too new"
             )
         return version
 
@@ -170,7 +171,7 @@ class Connection:
             ):  # not wait_for, which may swallow a cancellation (Python 3.11)
                 return await answer
         except TimeoutError:
-            error = Silent(f"the broker at {self.address} did not answer within {within:.0f} s")
+            error = Silent(f"the broker at {self.address} did not respond within {within:.0f} s")
             self._fail(error)
             raise error from None
 
@@ -197,24 +198,24 @@ class Connection:
                 size = int.from_bytes(await reader.readexactly(4), "big")
                 if size == int.from_bytes(b"HTTP"):
                     raise Unreachable(
-                        f"what answers at {self.address} is not Kafka but HTTP, such as a console or a schema "
-                        "registry: give a broker's port, which is 9092 by default"
+                        f"the server at {self.address} uses HTTP, not the Kafka protocol. It may be a console "
+                        "or a schema registry. Specify a broker's port, which is 9092 by default"
                     )
                 if not 4 <= size <= ANSWER_BYTES_MAX:
                     raise Unreachable(
-                        f"what answers at {self.address} is not Kafka: it sent {size:#010x} as a size"
+                        f"the server at {self.address} is not Kafka. It sent {size:#010x} as the response size"
                     )
                 self._answer(memoryview(await reader.readexactly(size)))
         except (OSError, asyncio.IncompleteReadError) as error:
             self._fail(_disconnected(self.address, error))
         except ProtocolError as error:
-            self._fail(Disconnected(f"the broker at {self.address} sent what cannot be read: {error}"))
+            self._fail(Disconnected(f"the broker at {self.address} sent an invalid response: {error}"))
         except (Unreachable, Disconnected) as error:
             self._fail(error)
 
     def _answer(self, frame: memoryview) -> None:
         if not self._waiting:
-            raise Disconnected(f"the broker at {self.address} answered what nobody asked")
+            raise Disconnected(f"the broker at {self.address} sent an unexpected response")
         waiting = self._waiting.popleft()
         version = waiting.version
         if waiting.response is ApiVersionsResponse and frame[4:6] == _UNSUPPORTED:
@@ -250,8 +251,9 @@ class Connection:
         answer = await self._ask(asked, 3 if expected is None else 5, CONNECT_SECONDS_MAX)
         if expected is not None and answer.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
             raise OtherCluster(
-                f"broker {expected[1]} of cluster {expected[0]} advertises {self.address}, where another broker "
-                "listens: set its advertised.listeners to an address at which clients reach it, or forward that very port"
+                f"broker {expected[1]} of cluster {expected[0]} advertises {self.address}, where another "
+                "broker is listening. Set its advertised.listeners to an address that clients can reach, or "
+                "forward that exact port"
             )
         if expected is not None and answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
             answer = await self._ask(asked, 3, CONNECT_SECONDS_MAX)
@@ -267,7 +269,7 @@ class Connection:
             sent_at, request = time.monotonic(), SaslAuthenticateRequest(auth_bytes=message)
             answer = await self._ask(request, self.version(SaslAuthenticateRequest), ANSWER_SECONDS_MAX)
             if answer.error_code:
-                why = f"{self.address} refuses the login: {answer.error_message}"
+                why = f"{self.address} rejected the login: {answer.error_message}"
                 raise LoginRefused(why, Cause.TOKEN_REFUSED if sasl.tokens else Cause.PASSWORD_REFUSED)
             self._renew_at = sent_at + (RENEW_AFTER * answer.session_lifetime_ms / 1000 or inf)
             return bytes(answer.auth_bytes)
@@ -275,10 +277,10 @@ class Connection:
         self._sasl = sasl
         offered = await self.sasl_handshake(sasl.mechanism)
         if not offered and self._renew_at < inf:  # a broker renews a session once a second at most
-            self._fail(Disconnected(f"the broker at {self.address} does not renew the session"))
+            self._fail(Disconnected(f"the broker at {self.address} did not renew the session"))
             self._check()
         if not offered:
-            raise LoginRefused(f"the listener at {self.address} has no SASL", Cause.SASL_UNEXPECTED)
+            raise LoginRefused(f"the listener at {self.address} does not use SASL", Cause.SASL_UNEXPECTED)
         if sasl.mechanism not in offered:
             raise LoginRefused(
                 f"{self.address} does not offer {sasl.mechanism}",
@@ -289,7 +291,7 @@ class Connection:
             await sasl.exchange(send)
         except ValueError as error:
             raise LoginRefused(
-                f"no login at {self.address}: {error}", Cause.BROKER_NOT_AUTHENTICATED
+                f"login at {self.address} failed: {error}", Cause.BROKER_NOT_AUTHENTICATED
             ) from None
 
     async def sasl_handshake(self, mechanism: str) -> list[str]:
@@ -360,7 +362,7 @@ async def _check_needs_no_login(address: Address, tls: ssl.SSLContext | None) ->
         finally:
             await connection.close()
         if offered:
-            raise LoginRefused(f"{address} wants a SASL login ({', '.join(offered)})", Cause.SASL_EXPECTED)
+            raise LoginRefused(f"{address} requires a SASL login ({', '.join(offered)})", Cause.SASL_EXPECTED)
 
 
 async def _open(
@@ -383,14 +385,14 @@ async def _open(
         await connection.negotiate(expected)
     except Silent:
         await connection.close()
-        why = f"{address} did not answer within {CONNECT_SECONDS_MAX:.0f} s, though it takes connections"
+        why = f"{address} accepts connections but did not respond within {CONNECT_SECONDS_MAX:.0f} s"
         if tls:
-            raise Unreachable(f"{why}; is the broker hung?") from None
+            raise Unreachable(f"{why}. Is the broker hung?") from None
         raise Unreachable(why, Cause.SILENT_WITHOUT_TLS) from None
     except Disconnected as error:
         await connection.close()
         raise Unreachable(
-            f"{address} takes connections but gives no Kafka answer ({error})",
+            f"{address} accepts connections but sent no Kafka response ({error})",
             Cause.CLOSED_AFTER_HANDSHAKE if tls else Cause.TLS_EXPECTED,
         ) from None
     except BaseException:
@@ -400,7 +402,7 @@ async def _open(
 
 
 def _refused(address: Address, said: str, cause: Cause) -> TlsRefused:
-    return TlsRefused(f"{address} ends the TLS connection: {said}", cause)
+    return TlsRefused(f"{address} closed the TLS connection: {said}", cause)
 
 
 def _not_connected(address: Address, error: Exception, *, tls: bool) -> Unreachable:
@@ -419,19 +421,22 @@ def _not_connected(address: Address, error: Exception, *, tls: bool) -> Unreacha
 
 def _why_not(address: Address, error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
-        return f"no TLS with {address}: {(error.reason or str(error)).replace('_', ' ').lower()}"
+        return (
+            f"TLS handshake with {address} failed: {(error.reason or str(error)).replace('_', ' ').lower()}"
+        )
     if isinstance(error, ConnectionRefusedError):
         return (
-            f"nobody listens at {address}; is the broker running, and is this its address? {MAY_AWAIT_VOTERS}"
+            f"nothing is listening at {address}. Check that the broker is running and that the address is "
+            f"correct. {MAY_AWAIT_VOTERS}"
         )
     if isinstance(error, socket.gaierror):
-        return f"the host {address.host!r} has no address ({error.strerror}); is this its name?"
+        return f"the host {address.host!r} cannot be resolved ({error.strerror}). Check the host name"
     if isinstance(error, TimeoutError):
         return (
-            f"{address} does not answer within {CONNECT_SECONDS_MAX:.0f} s; is this its address, and do firewalls let us "
-            f"through to port {address.port}?"
+            f"{address} did not respond within {CONNECT_SECONDS_MAX:.0f} s. Check the address, and that "
+            f"firewalls allow connections to port {address.port}"
         )
-    return f"no connection to {address}: {words(error)}"
+    return f"no connection to {address} could be opened: {words(error)}"
 
 
 def words(error: Exception) -> str:

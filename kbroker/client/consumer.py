@@ -185,9 +185,9 @@ class Consumer:
         self._empty_since[place], offset = inf, self._asked[place]
         if self._on_stall is not None and await may_be_remote(leader, place, offset):
             why = (
-                "its object in the bucket is missing or damaged; see kbroker backup verify"
+                "its object in the bucket is missing or damaged. Run `kbroker backup verify`"
                 if part.error_code
-                else "the bucket is slow or does not respond; see the leader's log"
+                else "the bucket is slow or does not respond. See the leader's log"
             )
             self._on_stall(f"waiting for offset {offset} of {name_of(place)}: {why}")
 
@@ -196,7 +196,7 @@ class Consumer:
         first = (await offsets_at(self._cluster, {place: EARLIEST}))[place].offset
         wanted = self._asked[place]
         if wanted >= first:
-            raise ClientError(f"{name_of(place)} has no offset {wanted} yet: its records end before")
+            raise ClientError(f"{name_of(place)} has not reached offset {wanted} yet")
         self._asked[place] = self.positions[place] = first
         self._ready.put_nowait((Gap(place, wanted, first), None))
 

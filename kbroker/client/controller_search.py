@@ -92,7 +92,7 @@ class _Search(NamedTuple):
                 finally:
                     await connection.close()
         except TimeoutError:
-            late = ClientError(f"{address} did not answer within {ANSWER_SECONDS:.0f} s")
+            late = ClientError(f"{address} did not respond within {ANSWER_SECONDS:.0f} s")
             return Answer(Finding.FAILED, address, late)
         except (ClientError, KafkaError) as error:
             return Answer(Finding.FAILED, address, error)

@@ -39,7 +39,9 @@ class Original(NamedTuple):
         """Read a place as people write it. Raises ValueError."""
         topic, *numbers = text.strip().split(":")
         if not (_TOPIC.fullmatch(topic) and len(numbers) == 2 and all(map(_NUMBER.fullmatch, numbers))):
-            raise ValueError(f"{text!r} names no record: write TOPIC:PARTITION:OFFSET, such as jobs:0:17")
+            raise ValueError(
+                f"{text!r} does not identify a record. Expected TOPIC:PARTITION:OFFSET, such as jobs:0:17"
+            )
         return cls(topic, *map(int, numbers))
 
 

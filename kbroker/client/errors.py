@@ -114,8 +114,8 @@ class NotEncodable(ClientError):
     """A key or value does not fit its `goal`, such as "the schema 7". `words` ends a sentence about its record."""
 
     def __init__(self, part: str, goal: str, reason: str) -> None:
-        super().__init__(f"the {part} does not fit {goal}: {reason}")
-        self.words = f"has a {part} that does not fit {goal}: {reason}"
+        super().__init__(f"the {part} does not match {goal}: {reason}")
+        self.words = f"has a {part} that does not match {goal}: {reason}"
 
 
 class TopicError(KafkaError):
@@ -129,20 +129,22 @@ class TopicError(KafkaError):
 # What a code means to the person who asked, where its name alone does not say it.
 SENTENCES = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such topic or partition",
-    ErrorCode.TOPIC_ALREADY_EXISTS: "the topic exists already",
-    ErrorCode.LEADER_NOT_AVAILABLE: "the partition has no leader now",
-    ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC: "a member of the group reads it; stop that member first",
-    ErrorCode.NON_EMPTY_GROUP: "the group has members; stop them first",
+    ErrorCode.TOPIC_ALREADY_EXISTS: "the topic already exists",
+    ErrorCode.LEADER_NOT_AVAILABLE: "the partition currently has no leader",
+    ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC: "a member of the group is subscribed to the topic. Stop that member first",
+    ErrorCode.NON_EMPTY_GROUP: "the group has members. Stop them first",
     ErrorCode.GROUP_ID_NOT_FOUND: "there is no such group",
-    ErrorCode.MESSAGE_TOO_LARGE: "the broker takes no batch of this size",
+    ErrorCode.MESSAGE_TOO_LARGE: "the batch is larger than the broker allows",
     ErrorCode.OFFSET_OUT_OF_RANGE: "the partition has no record at this offset",
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you may not do this with the topic",
-    ErrorCode.GROUP_AUTHORIZATION_FAILED: "you may not do this with the group",
-    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "you may not do this in this cluster",
-    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "you may not do this with the transactional id",
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "you are not authorized to perform this operation on the topic",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "you are not authorized to perform this operation on the group",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "you are not authorized to perform this operation on the cluster",
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: (
+        "you are not authorized to perform this operation on the transactional id"
+    ),
     ErrorCode.NOT_ENOUGH_REPLICAS: "fewer replicas are in sync than min.insync.replicas",
-    ErrorCode.COORDINATOR_NOT_AVAILABLE: "no broker coordinates groups now",
-    ErrorCode.REQUEST_TIMED_OUT: "the broker was not done in time",
+    ErrorCode.COORDINATOR_NOT_AVAILABLE: "no group coordinator is available",
+    ErrorCode.REQUEST_TIMED_OUT: "the request timed out on the broker",
 }
 
 
@@ -160,7 +162,7 @@ def error_of(result: Any) -> KafkaError | None:
         return None
     message = getattr(result, "error_message", None)
     if not message and code_of(result.error_code) != result.error_code:
-        message = f"error {result.error_code}, which this kbroker does not know"
+        message = f"error {result.error_code}, which this version of kbroker does not recognize"
     return KafkaError(code_of(result.error_code), message)
 
 

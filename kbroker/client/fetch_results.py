@@ -65,7 +65,7 @@ class FetchResult(NamedTuple):
         try:
             batches = split_batches(memoryview(self.records), cut_tail=True)
         except ProtocolError as error:
-            raise ClientError(f"{subject} holds what cannot be read here: {error}") from None
+            raise ClientError(f"{subject} contains data that this client cannot read: {error}") from None
         aborted = [(each.producer_id, each.first_offset) for each in self.aborted_transactions]
         return batches, aborted_batches(batches, aborted)
 

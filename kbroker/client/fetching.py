@@ -77,7 +77,7 @@ async def read_partition(
         else:
             raise NotArrived(
                 f"offset {offset} of {place[0]}-{place[1]} is tiered, and has not arrived from the bucket "
-                f"within {remote_seconds_max:g} s: try again, or see the leader's log"
+                f"within {remote_seconds_max:g} s. Try again, or see the leader's log"
             )
 
 

@@ -210,7 +210,7 @@ async def commit(
         for topic in answer.topics:
             for part in topic.partitions:
                 if part.error_code:
-                    raise error_about(f"offsets of group {group} are not taken", part.error_code)
+                    raise error_about(f"offsets of group {group} were rejected", part.error_code)
 
     try:
         await cluster.retry(send)
@@ -249,7 +249,7 @@ async def delete_offsets(
             raise
     for topic, partition in (await committed(cluster, group)).keys() - set(places):
         if topic in topics:
-            why = f"a share group deletes the offsets of whole topics: name {topic}-{partition} too"
+            why = f"a share group's offsets can only be deleted for whole topics. Specify {topic}-{partition} too"
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
     errors = await share_offsets.delete_start_offsets(cluster, group, topics)
     return {place: errors[place[0]] for place in places}

@@ -18,17 +18,17 @@ from kbroker.racks import Copies, Risk, rack_risks
 from kbroker.sizes import counted
 
 NO_MAJORITY_CURE = (
-    "start the missing voters; if their disks are lost, kbroker recover makes a cluster of the rest "
-    "(docs/lost-majority.md)"
+    "start the missing voters. If their disks are lost, `kbroker recover` forms a cluster from the remaining "
+    "brokers (docs/lost-majority.md)"
 )
 _FORK_KINDS = {1: "recovery", 2: "restore", 3: "drill"}
 _REPLACED = (
-    "it holds a log from before `kbroker recover`: stop it. If its id has been started on a new disk since, do not use "
-    "its old disk again. Otherwise remove the folder `cluster` from its data directory"
+    "it has a log from before `kbroker recover`. Stop this broker. If its id has been started on a new disk "
+    "since, do not use its old disk again. Otherwise remove the folder `cluster` from its data directory"
 )
 _RIVAL = (
-    "it holds a second history of this cluster, which may take writes too: choose one, and start the brokers of the other "
-    "on empty data directories"
+    "it has a second history of this cluster, which may also accept writes. Choose one history, and start the "
+    "other history's brokers on empty data directories"
 )
 
 
@@ -126,12 +126,12 @@ def _saturated_disk(broker: int, found: Saturation) -> SaturatedDisk:
     if found.leaders:
         noun = "leaders" if found.leaders[1:] else "leader"
         waiting.append(f"the records from {noun} {', '.join(map(str, found.leaders))}")
-    parts = [f"it holds back {' and '.join(waiting) or 'records'}"]
+    parts = [f"it is delaying {' and '.join(waiting) or 'records'}"]
     parts += [f"producers are slowed until broker {each} has caught up" for each in found.slowed_for]
     hint = (
-        "find the heaviest clients with `kbroker client list` and set quotas, or add brokers or faster disks"
+        "Find the heaviest clients with `kbroker client list` and set quotas, or add brokers or faster disks"
     )
-    reason = f"{'; '.join(parts)}: {hint}"
+    reason = f"{'; '.join(parts)}. {hint}"
     return SaturatedDisk(
         broker,
         found.seconds,
@@ -172,7 +172,7 @@ class Health:
         refusing = [each.name for each in self.partitions if each.refuses]
         reasons = [f"reads or writes are refused by {some(refusing)}"] if refusing else []
         if not self._survey.quorum.has_majority:
-            reasons.append(f"there is no controller: {NO_MAJORITY_CURE}")
+            reasons.append(f"there is no controller, so {NO_MAJORITY_CURE}")
         elif refusing:
             reasons.append("see docs/broker-down.md")
         return "; ".join(reasons)
@@ -218,7 +218,8 @@ class Health:
         problem = found.problem or (found.sweep_problem and f"{effect}: {found.sweep_problem}")
         if not found.is_controller:
             problem = (
-                "no controller makes restore points: it is missing or starting, or has no kbroker.bucket.url"
+                "no controller is creating restore points. The controller is missing or starting, or has no "
+                "kbroker.bucket.url"
             )
         problem = differing_urls(self._survey) or problem
         point, time_ms = (found.point, found.point_time_ms) if found.point else (None, None)
@@ -292,7 +293,7 @@ class Health:
         if leader in self._survey.silent:
             condition, reason = (
                 Condition.OFFLINE,
-                f"its leader, broker {leader}, does not respond: other clients may still reach it",
+                f"its leader, broker {leader}, does not respond. Other clients may still reach it",
             )
         elif leader not in self._up:
             why = refusal.reason if leader < 0 and refusal is not None else missing

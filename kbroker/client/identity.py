@@ -76,18 +76,21 @@ class NamedCluster:
             nodes = ", ".join(map(str, self.advertised.get(address, [])))
             broker = f"broker {nodes}" if nodes else "a broker"
             return OtherCluster(
-                f"{broker} of cluster {self.id} advertises {address}, where another cluster ({found}) listens: set "
-                "its advertised.listeners to an address at which clients reach it, or forward that very port",
+                f"{broker} of cluster {self.id} advertises {address}, where another cluster ({found}) is "
+                "listening. Set its advertised.listeners to an address that clients can reach, or forward that "
+                "exact port",
                 detail=found,
             )
         if address in self.members:
             return OtherCluster(
-                f"{address} was of cluster {self.id}, and is now of another cluster ({found}): check forwarded ports "
-                "and advertised.listeners, or start this command again if the cluster was replaced on purpose",
+                f"{address} belonged to cluster {self.id}, but now belongs to another cluster ({found}). Check "
+                "forwarded ports and advertised.listeners, or run this command again if the cluster was "
+                "replaced on purpose",
                 detail=found,
             )
         return OtherCluster(
-            f"the bootstrap servers name two clusters: {next(iter(self.members))} is of {self.id}, and {address} of "
-            f"{found}; give the addresses of one, as in its advertised.listeners",
+            f"the bootstrap servers belong to two clusters: {next(iter(self.members))} is in {self.id}, and "
+            f"{address} is in {found}. Specify the addresses of only one cluster, as listed in its "
+            "advertised.listeners",
             detail=found,
         )

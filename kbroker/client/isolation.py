@@ -15,7 +15,7 @@ LEVELS = {"read_uncommitted": READ_UNCOMMITTED, "read_committed": READ_COMMITTED
 def level_of(name: str) -> int:
     """Return the level that `isolation.level` calls `name`. ValueError for any other name."""
     if name not in LEVELS:
-        raise ValueError(f"isolation is {' or '.join(LEVELS)}, not {name!r}")
+        raise ValueError(f"isolation must be {' or '.join(LEVELS)}, not {name!r}")
     return LEVELS[name]
 
 

@@ -136,7 +136,7 @@ async def _ask_coordinator(
     except TimeoutError:
         for group in groups:
             results.setdefault(
-                group.group_id, GivenUp(f"no answer from the coordinator within {patience:g} s")
+                group.group_id, GivenUp(f"no response from the coordinator within {patience:g} s")
             )
 
 

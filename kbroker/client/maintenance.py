@@ -53,7 +53,7 @@ async def accept_loss(cluster: Cluster, topics: list[str]) -> list[str]:
         connection = await cluster.controller()
         if not connection.offers(AcceptLossRequest):
             raise TooOld(
-                f"the broker at {connection.address} notes no losses: that needs kbroker 0.12 or later"
+                f"the broker at {connection.address} does not track data loss. This requires kbroker 0.12 or later"
             )
         answer = await connection.ask(AcceptLossRequest(topics=topics))
         raise_error(answer)

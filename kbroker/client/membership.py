@@ -111,7 +111,7 @@ class Member:
             self.member_id = ""
         if code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL:
             raise ClientError(
-                f"group {self.group} is a share group, or has members that divide partitions otherwise than by {RANGE}",
+                f"group {self.group} is a share group, or has members that use an assignor other than {RANGE}",
                 Cause.OTHER_ASSIGNOR,
             )
 

@@ -32,8 +32,8 @@ async def _ask_controller(cluster: Cluster, request: Message) -> Any:
         controller = await cluster.controller()
         if not controller.offers(type(request)):
             raise TooOld(
-                f"the controller at {controller.address} moves no replicas by itself: that needs kbroker 0.4 or later on "
-                "all brokers"
+                f"the controller at {controller.address} cannot move replicas automatically. This requires "
+                "kbroker 0.4 or later on all brokers"
             )
         answer = await controller.ask(request)
         raise_error(answer)

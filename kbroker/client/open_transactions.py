@@ -131,7 +131,7 @@ async def open_at(cluster: Cluster, place: Place, start_offset: int) -> OpenTran
         if each.start_offset == start_offset:
             return each
     others = (
-        f"open ones begin at {', '.join(str(each.start_offset) for each in found)}"
+        f"open transactions begin at {', '.join(str(each.start_offset) for each in found)}"
         if found
         else "none is open"
     )
@@ -155,7 +155,7 @@ async def write_abort_marker(
     async def write() -> None:
         answer = await (await cluster.leader(*place)).ask(WriteTxnMarkersRequest(markers=[marker]))
         if code := answer.markers[0].topics[0].partitions[0].error_code:
-            raise error_about(f"{place[0]}-{place[1]} takes no abort marker", code)
+            raise error_about(f"{place[0]}-{place[1]} rejected the abort marker", code)
 
     await cluster.retry(write)
 

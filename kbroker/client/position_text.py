@@ -31,7 +31,7 @@ def parse(text: str, now_ms: int) -> Position:
         return Position(last=int(word[1:]))
     with suppress(ValueError):
         return Position(time_ms=parse_time(text, now_ms))
-    raise ValueError(f"{text!r} is none of {FORMS}")
+    raise ValueError(f"{text!r} is not a valid position. Expected {FORMS}")
 
 
 def mistaken_end(until: Position, end: int) -> str | None:

@@ -182,7 +182,10 @@ class Producer:
         queue = self._queues.get(partition)
         if queue is None:
             if not 0 <= partition < self.partitions:
-                words = f"cannot be sent: topic {self.topic} has no partition {partition}: it has {self.partitions}"
+                words = (
+                    f"cannot be sent: topic {self.topic} has no partition {partition} (its partition count is "
+                    f"{self.partitions})"
+                )
                 raise BadLine(body.lines[0], words, Cause.PARTITION_MISSING, self.topic)
             queue = self._queues[partition] = _PartitionQueue(partition, joined_max=None if self._acks else 1)
             queue.task = asyncio.create_task(

@@ -70,11 +70,11 @@ class QuotaProposals:
         usages, throttled_share = self._usage[entity].values(), self._throttled_share[entity]
         limits, is_idle = _half_of(usages), not any(any(each.values()) for each in usages)
         if throttled_share >= HELD_BACK_SHARE or (throttled_share and is_idle):
-            return None, "a quota already holds this client back"
+            return None, "this client is already throttled by a quota"
         if client.has_byte_limit and is_idle:
             return None, "this client is idle and already has a quota"
         if not (limits or is_idle):
-            return None, "this client causes almost no load now, and half of that would stall it"
+            return None, "this client is almost idle, so a quota of half its current load would stall it"
         names = {
             "user": None
             if client.is_user_shortened or client.user.startswith("User:")
@@ -85,7 +85,7 @@ class QuotaProposals:
 
     def _warnings(self, row: Row, names: Mapping[str, str | None]) -> Iterable[str]:
         for noun in (kind.replace("-", " ") for kind, name in names.items() if name is None):
-            yield f"the command cannot name this {noun}, so it limits each {noun} without its own quota"
+            yield f"the command cannot specify this {noun}, so it limits each {noun} without its own quota"
         matched = self._rows_by_names[tuple(names.values())]
         if len(matched) > 1:
             others = [_client_in_words(each) for each in matched[: NAMED_MAX + 1] if each is not row][
@@ -97,8 +97,8 @@ class QuotaProposals:
             )
         if _LIBRARY_DEFAULT_ID.fullmatch(row["client_id"]):
             yield (
-                "this row may be several applications, since its id is a library's default: "
-                "give each its own client.id, or the quota slows them all"
+                "this row may be several applications, since its id is a library's default. Give each its own "
+                "client.id, or the quota slows them all"
             )
 
 

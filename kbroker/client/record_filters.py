@@ -206,13 +206,15 @@ class ByExpression:
         from jmespath import exceptions
 
         if len(text) > EXPRESSION_LENGTH_MAX:
-            raise ClientError(f"an expression has at most {EXPRESSION_LENGTH_MAX} characters: shorten it")
+            raise ClientError(
+                f"an expression can have at most {EXPRESSION_LENGTH_MAX} characters. Shorten it"
+            )
         try:
             self._expression = jmespath.compile(text)
         except (exceptions.JMESPathError, RecursionError) as error:
             at = getattr(error, "lex_position", getattr(error, "lexer_position", 0))
             raise ClientError(
-                f"this is no JMESPath, from character {at + 1} on: {_advice(text, at)}"
+                f"this is not valid JMESPath (at character {at + 1}). {_advice(text, at)}"
             ) from None
         tree = self._expression.parsed
         _check(tree)
@@ -303,9 +305,9 @@ def _with_envelope(payload: Any, stored: bytes) -> Any:
 def _advice(text: str, at: int) -> str:
     for name in _NAME_AFTER_A_DOT.finditer(text):
         if name.start() <= at <= name.end() and _as_name(name[1]) != name[1]:
-            kind = "a dash" if "-" in name[1] else "letters beyond ASCII"
-            return f"a name with {kind} stands in double quotes, as in {_as_name(name[1])}"
-    return f"numbers stand in backticks and texts in single quotes, as in {EXAMPLE}"
+            kind = "a dash" if "-" in name[1] else "non-ASCII letters"
+            return f"Put a name with {kind} in double quotes, as in {_as_name(name[1])}"
+    return f"Put numbers in backticks and strings in single quotes, as in {EXAMPLE}"
 
 
 def _as_name(name: str) -> str:
@@ -316,11 +318,11 @@ def _as_name(name: str) -> str:
 def _check(tree: Any) -> None:
     for name in _fields_at_the_top(tree):
         if name in ("true", "false", "null"):
-            raise ClientError(f"JMESPath reads {name} as the name of a field: write `{name}` in backticks")
+            raise ClientError(f"JMESPath reads {name} as a field name. Write `{name}` in backticks")
         if name not in FIELDS:
             raise ClientError(
-                f"a record has no field {name!r}, only {', '.join(FIELDS)}: write value.{_as_name(name)} "
-                f"for a field of the value, or '{name}' in single quotes for a text"
+                f"a record has no field {name!r}, only {', '.join(FIELDS)}. Write value.{_as_name(name)} for a "
+                f"field of the value, or '{name}' in single quotes for a string"
             )
     growing = sum(
         node["type"].startswith("multi_select")
@@ -330,13 +332,13 @@ def _check(tree: Any) -> None:
     joins = any(node["type"] == "function_expression" and _joins_by_data(node) for node in _nodes(tree))
     if growing > GROWING_PARTS_MAX or joins:
         raise ClientError(
-            f"an expression has at most {GROWING_PARTS_MAX} of [a, b], {{a: b}}, to_string() and join(), and joins "
-            "by a literal: simplify it"
+            f"an expression can use [a, b], {{a: b}}, to_string() and join() at most {GROWING_PARTS_MAX} "
+            "times, and the separator of join() must be a literal. Simplify the expression"
         )
     if math.prod(map(_width, _nodes(tree))) > GROWTH_MAX:
         raise ClientError(
-            f"the lists, objects and join() of this expression can copy a record more than {GROWTH_MAX} times: "
-            'simplify it, or write a list of constants in backticks, as in `["a", "b"]`'
+            f"the lists, objects and join() calls in this expression can copy a record more than {GROWTH_MAX} "
+            'times. Simplify it, or write a list of constants in backticks, as in `["a", "b"]`'
         )
 
 

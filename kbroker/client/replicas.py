@@ -77,7 +77,7 @@ def _choose(
     candidates = sorted({*takers, *partition.replica_nodes})
     if factor > len(candidates):
         raise ClientError(
-            f"{factor} replicas need {factor} running brokers, and the cluster has {len(takers)}"
+            f"{factor} replicas need {factor} running brokers, but the cluster has {len(takers)}"
             + " that are not cordoned" * (len(takers) < len(racks))
         )
     chosen: list[int] = []

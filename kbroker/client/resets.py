@@ -52,10 +52,13 @@ async def plan_reset(
         spared = {topic for topic, _ in old}.intersection(described.repartition_topics or ())
         wanted = sorted(place for place in old if place[0] not in spared)
         notices += [
-            f"the repartition topic {topic} keeps its offsets, unless you name it" for topic in sorted(spared)
+            f"the repartition topic {topic} keeps its offsets unless you specify it explicitly"
+            for topic in sorted(spared)
         ]
     if not wanted:
-        raise NothingCommitted(f"group {group} has committed nothing{' in its input topics' if old else ''}")
+        raise NothingCommitted(
+            f"group {group} has no committed offsets{' in its input topics' if old else ''}"
+        )
     if isinstance(to, Position):
         asked = {} if to.offset is None else dict.fromkeys(wanted, to.offset)
         new = await offsets_of(cluster, wanted, to)
@@ -72,8 +75,8 @@ async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping
 
     letters = await dead_letters_of(cluster, group)
     return [
-        f"{each.topic}-{each.partition}: the skipped records from offset {each.first_offset} on get no dead letters, "
-        f"which wait because {each.message}"
+        f"{each.topic}-{each.partition}: the skipped records from offset {each.first_offset} onward will get "
+        f"no dead letters. Their dead letters are pending because {each.message}"
         for place, each in (letters.waiting.items() if letters else ())
         if new.get(place, 0) > each.first_offset
     ]
@@ -83,7 +86,7 @@ def shifted(wanted: Sequence[Place], committed: Mapping[Place, int], shift: int)
     """Return the committed offsets of the wanted partitions plus `shift`."""
     for topic, partition in wanted:
         if (topic, partition) not in committed:
-            raise NothingCommitted(f"the group has committed nothing in {topic}-{partition}")
+            raise NothingCommitted(f"the group has no committed offsets in {topic}-{partition}")
     return {place: committed[place] + shift for place in wanted}
 
 
@@ -105,5 +108,5 @@ def _obstacle(group: Description) -> str | None:
     count = len(group.members)
     if count or group.group_state not in IDLE_STATES:
         who = "members" if count != 1 else "a member"
-        return f"group {group.group_id} has {who} ({group.group_state}): stop what reads with it first"
+        return f"group {group.group_id} has {who} ({group.group_state}). Stop its consumers first"
     return None

@@ -140,7 +140,7 @@ async def find_losses(
         return Losses([], set())  # the broker refuses the change
     except (KafkaError, ClientError) as error:
         changed = ", ".join(key for key in keys if any(key in values for values in changes.values()))
-        sentence = f"the change of {changed} may delete records, which cannot be counted: {error}"
+        sentence = f"the change to {changed} may delete records, which cannot be counted: {error}"
         return Losses([sentence], set(changes) if kind == admin.TOPIC else set())
 
 
@@ -178,7 +178,7 @@ async def _by_untiering(cluster: Cluster, changes: Mapping[str, Values]) -> dict
         if deleted or not is_counted:
             records = f"about {counted(deleted, 'record')}" if is_counted else "all records"
             sentences[name] = (
-                f"topic {name}: tiering ends; {records} that only the bucket has will be deleted"
+                f"topic {name}: tiering will be disabled, and {records} that only the bucket has will be deleted"
             )
     return sentences
 
@@ -188,7 +188,9 @@ async def _by_brokers(cluster: Cluster, name: str, values: Values, *, search_tie
     source = OF_THE_BROKER if name else OF_ALL_BROKERS
     before = await _layers_of_brokers(cluster, [int(name)] if name else None)
     if not before:
-        raise Unreachable("no broker tells its configs, which needs DESCRIBE_CONFIGS on the cluster")
+        raise Unreachable(
+            "no broker returned its configs. Reading them requires DESCRIBE_CONFIGS on the cluster"
+        )
     after = {node: _changed(layers, source, values) for node, layers in before.items()}
     policies = {node: (_defaults(before[node]), _defaults(after[node])) for node in before}
     policies = {node: (old, new) for node, (old, new) in policies.items() if old != new}

@@ -55,7 +55,7 @@ class Credentials:
             if await send(f"n,,\x01auth=Bearer {token}\x01\x01".encode()):
                 # acknowledges the error, which the broker then sends again (RFC 7628 3.2.3)
                 await send(b"\x01")
-                raise ValueError("it has refused the token")
+                raise ValueError("it rejected the token")
         elif self.mechanism == PLAIN:
             await send(f"\0{self.user}\0{self.current_password()}".encode())
         else:
@@ -80,7 +80,7 @@ def password_in(file: Path) -> str:
     except ValueError as error:
         raise LoginRefused(f"the password file {file} is {error}") from None
     if not password or "\n" in password:
-        raise LoginRefused(f"the password file {file} must have one line, with the password alone")
+        raise LoginRefused(f"the password file {file} must contain only the password, on one line")
     return password
 
 
@@ -100,9 +100,7 @@ def credentials_of(properties: Mapping[str, str], password_file: Path | None = N
         (properties.get("sasl.mechanism") or properties.get("sasl.mechanisms") or implied).strip().upper()
     )
     if mechanism not in MECHANISMS:
-        raise ClientError(
-            f"sasl.mechanism={mechanism} is not supported: choose among {', '.join(MECHANISMS)}"
-        )
+        raise ClientError(f"sasl.mechanism={mechanism} is not supported. Choose from {', '.join(MECHANISMS)}")
     if mechanism == OAUTHBEARER:
         from kbroker.client.tokens import source_of
 
@@ -117,7 +115,7 @@ def credentials_of(properties: Mapping[str, str], password_file: Path | None = N
         (user + password).encode()
     except UnicodeEncodeError:
         raise ClientError(
-            "the user or the password is not in UTF-8: is the terminal set to another encoding?"
+            "the user or the password is not in UTF-8. Is the terminal set to another encoding?"
         ) from None
     # A pipe gives its content once. On macOS, so does a file that is named by /dev/stdin or /dev/fd/N.
     is_read_anew = (

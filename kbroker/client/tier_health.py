@@ -8,7 +8,7 @@ from typing import NamedTuple
 from kbroker.client.survey import Survey
 from kbroker.protocol.messages.own import DescribeBackupResponse
 
-_BACKLOG = "a backlog is being sealed; if it does not shrink, see the logs of the leader and the controller"
+_BACKLOG = "a backlog is being sealed. If it does not shrink, see the logs of the leader and the controller"
 
 
 class TierHealth(NamedTuple):
@@ -56,8 +56,9 @@ def tier_health(survey: Survey) -> TierHealth | None:
     if not (parts or lost or survey.lacking_bucket):
         return None
     problem = (
-        f"tiered records are lost in the bucket, as broker {survey.quorum.leader} sees it: kbroker backup verify "
-        "lists their objects and offsets. If it finds none, check that broker's mount or endpoint"
+        f"broker {survey.quorum.leader} reports that tiered records are lost in the bucket. `kbroker backup "
+        "verify` lists the affected objects and offsets. If it finds none, check that broker's mount or "
+        "endpoint"
     )
     return TierHealth(
         len(parts),
@@ -74,7 +75,7 @@ def missing_bucket(survey: Survey) -> str | None:
     if not survey.lacking_bucket:
         return None
     brokers = " and ".join(f"broker {each}" for each in survey.lacking_bucket)
-    return f"topics are tiered, but nothing is sealed by {brokers}, for lack of a kbroker.bucket.url"
+    return f"topics are tiered, but nothing is sealed by {brokers}, where kbroker.bucket.url is not set"
 
 
 def differing_urls(survey: Survey) -> str | None:
@@ -84,13 +85,15 @@ def differing_urls(survey: Survey) -> str | None:
     found = _controller(survey) or survey.backups[0]
     prefix = found.cluster_url or Counter(urls).most_common(1)[0][0]
     odd = (f"broker {id} has {url}" for id, url in sorted(survey.bucket_urls.items()) if url != prefix)
-    return f"the prefix is {prefix}, but {' and '.join(odd)}: give all brokers the same kbroker.bucket.url"
+    return f"the prefix is {prefix}, but {' and '.join(odd)}. Set the same kbroker.bucket.url on all brokers"
 
 
 def stalls(survey: Survey) -> list[Stall]:
     """Return the stalled partitions, the longest wait first."""
     controller = _controller(survey)
-    general = "no controller makes restore points" if controller is None else controller.problem or _BACKLOG
+    general = (
+        "no controller is creating restore points" if controller is None else controller.problem or _BACKLOG
+    )
     found = [
         Stall(*place, each.unsealed_bytes, each.unsealed_ms // 1000, each.reason or general)
         for place, each in sorted(survey.tiers.items())
@@ -113,7 +116,7 @@ def borrowing(survey: Survey) -> Borrowing | None:
     found = _controller(survey) or next(iter(survey.backups), None)
     if found is None or not found.former_urls:
         return None
-    reason = "delete nothing there until its tiered records are copied"
+    reason = "do not delete anything there until its tiered records are copied"
     if found.borrow_problem:
         reason += f". The copy fails: {found.borrow_problem}"
     return Borrowing(found.former_urls, found.borrowed_bytes if found.is_controller else None, reason)

@@ -43,10 +43,10 @@ class TokenSource:
             token = self._read() if self.url.startswith("file:") else self._request()
         except (OSError, HTTPException, ValueError, StartError) as error:
             why = getattr(error, "strerror", None) or error
-            raise ClientError(f"{where} gives no token: {why}") from None
+            raise ClientError(f"{where} returned no token: {why}") from None
         if not (isinstance(token, str) and TOKEN.fullmatch(token)):
             raise ClientError(
-                f"{where} gives no token: name a token endpoint, or a file with the token alone"
+                f"{where} returned no token. Specify a token endpoint, or a file that contains only the token"
             )
         return token
 
@@ -66,7 +66,7 @@ class TokenSource:
         except urllib.error.HTTPError as error:
             error.close()
             raise ValueError(
-                f"HTTP status {error.code}; check the client id, its secret and the scope"
+                f"HTTP status {error.code}. Check the client id, its secret and the scope"
             ) from None
         return answer.get("access_token") if isinstance(answer, dict) else None
 
@@ -83,7 +83,7 @@ def source_of(properties: Mapping[str, str], jaas: Mapping[str, str]) -> TokenSo
         raise ClientError(f"OAUTHBEARER needs {URL}", Cause.TOKEN_ENDPOINT_MISSING)
     if re.match(r"https?://[^/]*@", url):
         raise ClientError(
-            f"{URL} has a user in it: set sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret"
+            f"{URL} contains a username. Set sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret"
         )
     client_id, secret = option("client.id", "clientId"), option("client.secret", "clientSecret")
     if properties.get("sasl.oauthbearer.header.urlencode", "").strip().lower() == "true":  # RFC 6749 2.3.1

@@ -56,7 +56,7 @@ class TopicWriter(NamedTuple):
     async def open_to_clients(self, cluster: Cluster) -> None:
         """End a hold or a restore, unless the name is another topic's by now: configs are changed by name."""
         if await id_of(cluster, self.name) != self.id:
-            raise ClientError(f"{self.name} was deleted meanwhile: run the command again")
+            raise ClientError(f"{self.name} was deleted in the meantime. Run the command again")
         await cluster.retry(
             lambda: admin.alter_configs(
                 cluster, admin.TOPIC, self.name, setting={}, deleting=[RESTORE_SOURCE]

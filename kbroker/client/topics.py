@@ -67,10 +67,10 @@ async def mirroring_of(cluster: Cluster, name: str) -> str | None:
         return None
     if mark.state is TopicState.STOPPED:
         return (
-            f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). Delete it to copy it anew, "
-            "or open it as it is by forcing: kbroker mirror promote"
+            f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). Delete it to copy it "
+            "again, or make it writable as it is by forcing `kbroker mirror promote`"
         )
-    return f"{name} follows the cluster {mark.cluster_id}, and is read-only until: kbroker mirror promote"
+    return f"{name} follows the cluster {mark.cluster_id}, and is read-only until you run `kbroker mirror promote`"
 
 
 async def topic_state(cluster: Cluster, name: str) -> TopicState:

@@ -62,8 +62,8 @@ async def list_transactions(
         answer = await (await cluster.broker(node)).ask(request, oldest=oldest)
         if answer.error_code == ErrorCode.INVALID_REGULAR_EXPRESSION:
             raise ClientError(
-                f"broker {node} refuses the pattern {pattern!r} as invalid or too complex: "
-                "use RE2's syntax, in which .* stands for any text, or see the broker's log"
+                f"broker {node} rejected the pattern {pattern!r} as invalid or too complex. Use RE2 syntax, in "
+                "which .* matches any text, or see the broker's log"
             )
         raise_error(answer)
         return [

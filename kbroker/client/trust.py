@@ -16,29 +16,29 @@ def why_not_accepted(address: object, error: ssl.SSLCertVerificationError) -> tu
     code, said = error.verify_code, error.verify_message.rstrip(".")
     if code == _EXPIRED:
         return (
-            f"the certificate of {address}, or of an authority above it, has expired",
+            f"the certificate of {address}, or of a CA in its chain, has expired",
             Cause.BROKER_CERTIFICATE_EXPIRED,
         )
     if code == _NOT_YET:
         return f"the certificate of {address} is not valid yet", Cause.BROKER_CERTIFICATE_NOT_YET_VALID
     if code == _REVOKED:
         return (
-            f"the certificate of {address}, or of an authority above it, is revoked",
+            f"the certificate of {address}, or of a CA in its chain, is revoked",
             Cause.BROKER_CERTIFICATE_REVOKED,
         )
     if code in _SELF_SIGNED:
         return (
-            f"the certificate of {address} is signed by itself or by an authority that is not known here ({said})",
+            f"the certificate of {address} is self-signed or signed by an unknown CA ({said})",
             Cause.BROKER_CERTIFICATE_UNTRUSTED,
         )
     if code in _UNKNOWN_ISSUER:
         return (
-            f"the certificate of {address} leads to no authority that is trusted here ({said})",
+            f"the certificate of {address} does not chain to a trusted CA ({said})",
             Cause.BROKER_CERTIFICATE_UNTRUSTED,
         )
     if code in _WRONG_NAME:
         return (
-            f"the certificate of {address} is for other names ({said})",
+            f"the certificate of {address} does not match the host name ({said})",
             Cause.BROKER_CERTIFICATE_FOR_OTHER_NAMES,
         )
     return (

@@ -91,7 +91,7 @@ async def _unknown_users(cluster: Cluster, users: Iterable[str], expected: Expec
     found, unlisted = [], []
     for user in sorted(set(users) - scram):
         if scram and "=" not in user:  # a certificate's subject has one
-            finding = f"there is no SCRAM user {user!r}, so only a login of another kind can have this name"
+            finding = f"there is no SCRAM user {user!r}, so this name can only match a non-SCRAM login"
             found.append(Unknown(user, finding, scram))
         else:
             unlisted.append(user)
@@ -115,7 +115,7 @@ def _mistyped(users: Iterable[str], named: Collection[str]) -> Iterator[Unknown]
     for user in others:
         candidates = {name for form in _shortened(user) for name in by_form.get(form, ())}
         if alike := [name for name in sorted(candidates) if _is_typo(user, name)]:
-            yield Unknown(user, f"no other ACL names the user {user!r}", alike)
+            yield Unknown(user, f"no other ACL refers to the user {user!r}", alike)
 
 
 def _shortened(name: str) -> set[str]:

@@ -33,7 +33,7 @@ def new_password_in(data: bytes) -> str:
         raise ValueError("the password is empty")
     if not password.isprintable() or password != password.strip():
         raise ValueError(
-            "the password has several lines, an invisible character or a space at one end: remove that"
+            "the password contains a line break, an invisible character, or a leading or trailing space: remove it"
         )
     return password
 

@@ -16,6 +16,7 @@ _FIRST_WORDS = (
     "its",
     "no",
     "nobody",
+    "nothing",
     "only",
     "reads",
     "the",

@@ -45,9 +45,10 @@ class Assessment(NamedTuple):
         if not (readers and written):
             return []
         return [
-            f"the deletion of {some_names(self.history.reopened)} has rewound these groups: {some_names(readers)}. If "
-            f"they wrote to a topic that stays ({some_names(written)}), they write those results twice: repeat the "
-            "move of that topic too, before you start them, unless it is in production at the target"
+            f"the deletion of {some_names(self.history.reopened)} has rewound these groups: "
+            f"{some_names(readers)}. If they wrote to a topic that was kept ({some_names(written)}), they will "
+            "write those results twice. Before you start them, migrate that topic again too, unless it is in "
+            "production at the target"
         ]
 
 

@@ -105,7 +105,7 @@ class Mirror:
             await self.sleep(SETTLE_SECONDS)
         for name in unsettled:
             verdict = survey.verdicts[name]
-            reason = verdict.reason or "it is still changing: run the command again"
+            reason = verdict.reason or "it is still changing. Run the command again"
             survey.verdicts[name] = verdict._replace(action=Action.NONE, reason=reason)
         self.refuse_unmatched(survey)
         self.copier.assign(survey.followed)
@@ -133,7 +133,7 @@ class Mirror:
     def refuse_unmatched(self, survey: Survey) -> None:
         """Refuse a pattern that matches no topic."""
         if unmatched := self.topics.selection.unmatched(survey.verdicts):
-            excluded = ", or --exclude leaves it out" if self.topics.selection.excluded else ""
+            excluded = ", or it is excluded by --exclude" if self.topics.selection.excluded else ""
             raise ClientError(
                 f"the source has no topic that matches {unmatched[0]!r}, or hides it from this user{excluded}"
             )

@@ -45,17 +45,23 @@ def undecided(found: Finding) -> str:
     differing = [each for each in cases if facts.target_offset(each.place) != facts.source_offset(each.place)]
     where = _where(found._replace(cases=differing or cases))
     if facts.is_excluded:
-        return f"it has offsets in {some_names(found.topics)}: keep it, or drop its {EXCLUDE_GROUP} and rewind it"
+        return (
+            f"it has offsets in {some_names(found.topics)}. Keep the group's offsets, or remove its "
+            f"{EXCLUDE_GROUP} and rewind it"
+        )
     if facts.at_source.offsets or any(each.at_source is not None for each in facts.outside.values()):
-        return f"{where}: rewind or keep it"
-    return f"{where}: keep it, or rewind it after `{reset_to_beginning(scope.commands, group, found.topics)}`"
+        return f"{where}. Rewind the group or keep its offsets"
+    return (
+        f"{where}. Keep the group's offsets, or rewind it after running "
+        f"`{reset_to_beginning(scope.commands, group, found.topics)}`"
+    )
 
 
 def no_way_back(found: Finding) -> str:
     """Refuse the rewind of a group that the source lacks."""
     return (
-        f"the source has no offsets of it for {REWIND_GROUP}: first run {_resets(found)}, or reset it as you see fit "
-        f"and promote with {option_for(KEEP_GROUP, found.group)}"
+        f"the source has no offsets for this group, which {REWIND_GROUP} needs. First run {_resets(found)}, or "
+        f"reset the group to offsets of your choice and promote with {option_for(KEEP_GROUP, found.group)}"
     )
 
 
@@ -70,15 +76,16 @@ def ran_in_both(found: Finding) -> str:
 
 def ran_in_both_summary(found: Finding) -> str:
     """Return the facts of `ran_in_both`."""
-    return f"{_where(found)}, where it has moved; a rewind repeats up to {_repeated(found)}"
+    return f"{_where(found)}, where it has moved. A rewind repeats up to {_repeated(found)}"
 
 
 def ran_in_added(found: Finding) -> str:
     """Offer the two choices for a group that is further in a partition which the source lacks."""
     return (
-        f"it has gone on in {found.partition}, which only the target has, and has moved at the source since the "
-        f"promotion. If you have deleted its results at the target, promote with "
-        f"{option_for(REWIND_GROUP, found.group)}; else with {option_for(KEEP_GROUP, found.group)}"
+        f"it has advanced in {found.partition}, which only the target has, and has moved at the source since "
+        "the promotion. If you have deleted its results at the target, promote with "
+        f"{option_for(REWIND_GROUP, found.group)}. Otherwise, promote with "
+        f"{option_for(KEEP_GROUP, found.group)}"
     )
 
 
@@ -89,10 +96,10 @@ def misses_deleted(found: Finding) -> str:
     assert extent is not None
     count = missed_count(facts.source_offset(place) or 0, extent)
     return (
-        f"{found.partition} begins at offset {extent.copy_start} at the target, so it misses "
+        f"{found.partition} begins at offset {extent.copy_start} at the target, so the group would miss "
         f"{counted(count, 'offset')} that it has yet to read at the source. Accept that with "
-        f"{option_for(KEEP_GROUP, group)}. Or, unless {place[0]} is in production at the target, delete it there "
-        f"to copy it again, {loss_of_deletion(scope.own_records.get(place[0]))}"
+        f"{option_for(KEEP_GROUP, group)}. Or, unless {place[0]} is in production at the target, delete the "
+        f"topic there to copy it again, {loss_of_deletion(scope.own_records.get(place[0]))}"
     )
 
 
@@ -101,17 +108,17 @@ def out_of_reach(found: Finding) -> str:
     facts, state = found.facts, "has no offset"
     if (offset := facts.target_offset(found.place)) is not None:
         is_beyond = facts.outside[found.place].progress != offset
-        state = f"has gone on to {offset}{' with later records finished' * is_beyond}"
+        state = f"has advanced to {offset}{' with later records finished' * is_beyond}"
     # A reset would create a missing share group as a consumer group.
     is_missing = facts.is_share and not facts.at_target
     hint = (
-        f"select {found.place[0]} too"
+        f"Select {found.place[0]} too"
         if is_missing
-        else f"first run {_resets(found)}{_cost_of_bounds(found)}"
+        else f"First run {_resets(found)}{_cost_of_bounds(found)}"
     )
     return (
-        f"in {found.partition} it {state}, and {REWIND_GROUP} reaches only the source's partitions of the selected "
-        f"topics: {hint}"
+        f"in {found.partition} it {state}, and {REWIND_GROUP} applies only to the source's partitions of the "
+        f"selected topics. {hint}"
     )
 
 
@@ -120,15 +127,15 @@ def ahead_in_copy(found: Finding) -> str:
     group, facts, scope, _ = found
     if any(place not in facts.target or place[0] in scope.promoted for place in facts.at_target):
         command = scope.commands.line("group delete-offsets", group, options=_topic_options(found.topics))
-        hint = f"delete only its offsets in {some_names(found.topics)} at the target, with `{command}`"
+        hint = f"Delete only its offsets in {some_names(found.topics)} at the target, with `{command}`"
     else:
-        hint = f"delete the group at the target, with `{scope.commands.line('group delete', group)}`"
+        hint = f"Delete the group at the target, with `{scope.commands.line('group delete', group)}`"
     unused = (
         ""
         if facts.choice is Choice.NONE
         else f", and a group is {facts.choice.value} only in promoted topics"
     )
-    return f"{_where(found)}{unused}: {hint}, so that it gets the source's offsets"
+    return f"{_where(found)}{unused}. {hint}, so that it gets the source's offsets"
 
 
 def ahead_unexplained(found: Finding) -> str:
@@ -140,14 +147,14 @@ def ahead_unexplained(found: Finding) -> str:
     else:
         hint = _rewind(found)
     return (
-        f"{_where(found)}, and that topic is promoted: if the group has gone on at the target, and you delete none "
-        f"of its results there, promote with {option_for(KEEP_GROUP, group)}; else {hint}"
+        f"{_where(found)}, and that topic is promoted. If the group has advanced at the target and you are "
+        f"keeping all its results there, promote with {option_for(KEEP_GROUP, group)}. Otherwise, {hint}"
     )
 
 
 def has_members(found: Finding) -> str:
     """Describe a group whose offsets cannot be set."""
-    return "it has members at the target, so its offsets there cannot be set: stop them"
+    return "it has members at the target, so its offsets there cannot be set. Stop its consumers"
 
 
 def misses_uncopied(found: Finding) -> str:
@@ -155,14 +162,14 @@ def misses_uncopied(found: Finding) -> str:
     extent = found.scope.extents[found.place]
     skipped = extent.copy_start - max(found.facts.source[found.place].offset, extent.source_start)
     return (
-        f"the copy of {found.partition} begins at offset {extent.copy_start}, so the group skips "
-        f"{skipped:,} of the source's offsets: let it read them there"
+        f"the copy of {found.partition} begins at offset {extent.copy_start}, so the group skips {skipped:,} "
+        "of the source's offsets. Let the group read them at the source first"
     )
 
 
 def lags_for_good(found: Finding) -> str:
     """Describe a group that lags in a promoted topic, where no mirror moves it."""
-    return f"{_where(found)}, and that topic is promoted: to set the source's offsets, {_rewind(found)}"
+    return f"{_where(found)}, and that topic is promoted. To set the source's offsets, {_rewind(found)}"
 
 
 def ran_in_unselected(found: Finding) -> str:
@@ -176,7 +183,10 @@ def ran_in_unselected(found: Finding) -> str:
 
 def not_rewound(found: Finding) -> str:
     """Warn of a rewind that cannot be checked."""
-    return f"the group {found.group} is not rewound in {some_names(found.topics)}, which the target lacks or hides"
+    return (
+        f"the group {found.group} is not rewound in {some_names(found.topics)}, which the target does not have "
+        "or hides from this user"
+    )
 
 
 def reset_to_beginning(commands: ClusterCommands, group: str, topics: Iterable[str]) -> str:
@@ -205,9 +215,9 @@ def _cost_of_bounds(found: Finding) -> str:
     if not (count := sum(by_topic.values())):
         return ""
     return (
-        ". These offsets are lower bounds, since a promotion does not store each partition's end: the results of up to "
-        f"{counted(count, 'record')} may be doubled. If you know the exact offsets, reset the group to those, and "
-        f"promote with {option_for(KEEP_GROUP, found.group)}"
+        ". These offsets are lower bounds, since a promotion does not store each partition's end. The results "
+        f"of up to {counted(count, 'record')} may be duplicated. If you know the exact offsets, reset the "
+        f"group to them, and promote with {option_for(KEEP_GROUP, found.group)}"
     )
 
 

@@ -55,7 +55,7 @@ class History(NamedTuple):
     def obstacles(self) -> list[str]:
         """Return the errors that keep a second cut-over from checking all groups. A missing right only warns."""
         return [
-            f"not all groups are checked: {each}"
+            f"not all groups could be checked: {each}"
             for each in self.errors
             if self.reopened and not each.is_refusal
         ]
@@ -84,33 +84,35 @@ def records_of(topics: Mapping[str, Topic]) -> dict[str, Record]:
 
 async def warnings(target: Side, history: History, selection: Selection, way: Way) -> list[str]:
     """Return the risks for which a command does not refuse."""
-    found = [f"not all groups are checked for deleted results: {each}" for each in history.errors[:1]]
+    found = [f"not all groups could be checked for deleted results: {each}" for each in history.errors[:1]]
     lacks_configs = any(
         each.problem and not (each.configs or each.inherited) for each in history.topics.values()
     )
     if history.opening and (lacks_configs or await target.call(can_hide_topics)):
         found.append(
             "this login may not see all of the target's topics. If you promote a topic for a second time, "
-            "rewind the groups that wrote to it: they may not be found"
+            "rewind the groups that wrote to it, because they may not be detected"
         )
     names = sorted(each for each in history.groups if not (selection.rewinds(each) or selection.keeps(each)))
     if names and not history.reopened:
         found.append(
-            f"no record tells whether {some_names(history.opening)} had an earlier promotion here. If so, rewind those "
-            f"of these groups that wrote there{f', with {REWIND_GROUP}' * (way is Way.CUT_OVER)}: {some_names(names)}"
+            f"there is no record of whether {some_names(history.opening)} had an earlier promotion here. If so, "
+            f"rewind any of these groups that wrote there"
+            f"{f', with {REWIND_GROUP}' * (way is Way.CUT_OVER)}: {some_names(names)}"
         )
     elif names and way is not Way.CUT_OVER:
         cause = (
-            f"this is a second promotion of {some_names(history.reopened)}, so the results that groups wrote there "
-            "are deleted"
+            f"this is a second promotion of {some_names(history.reopened)}, so the results that groups wrote "
+            "there have been deleted"
         )
         if way is Way.COPY:
             options = " ".join(option_for(REWIND_GROUP, name) for name in names)
-            found.append(f"{cause}. For those of these groups that did, promote again with {options}")
+            found.append(f"{cause}. For each of these groups that wrote there, promote again with {options}")
         else:
             found.append(
-                f"{cause}. Stop each group that did, and reset it to its offsets at the earlier promotion, or to a time "
-                "before the first record that it read at the target. Use a command below only if you know neither"
+                f"{cause}. Stop each group that wrote there, and reset it to its offsets at the earlier "
+                "promotion, or to a time before the first record that it read at the target. Use a command "
+                "below only if you know neither"
             )
             found += [_full_reset(target, name, history.groups[name]) for name in names]
     return found
@@ -119,8 +121,8 @@ async def warnings(target: Side, history: History, selection: Selection, way: Wa
 def _full_reset(target: Side, group: str, offsets: Mapping[Place, int]) -> str:
     command = reset_to_beginning(target.cluster.commands, group, sorted({topic for topic, _ in offsets}))
     return (
-        f"the group {group} reads up to {counted(sum(offsets.values()), 'record')} again, and doubles all its results "
-        f"that still exist, after `{command}`"
+        f"the group {group} will reread up to {counted(sum(offsets.values()), 'record')} and duplicate all its "
+        f"remaining results if you run `{command}`"
     )
 
 

@@ -39,7 +39,7 @@ class LeftBehind:
         for name, (group, cost) in sorted(found.items()):
             state = state_of(copies[name].configs if name in copies else {})
             if state.is_mirrored or (self._source and state is not TopicState.PROMOTED):
-                cure = f"also select it, as with --topic {name}"
+                cure = f"select the topic too, for example with --topic {name}"
                 logger.warning(
                     "a topic of a group is left behind", group=group, topic=name, cost=cost, cure=cure
                 )

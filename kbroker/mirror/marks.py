@@ -48,7 +48,7 @@ async def set_promoted(target: Side, marks: Mapping[str, MirrorMark], records: M
         await set_marks(target, marks)
         logger.warning(
             "the target keeps no record of this promotion, so a later one cannot check its groups",
-            cure="upgrade all its brokers to 0.19.0",
+            cure="upgrade all target brokers to 0.19.0",
         )
 
 

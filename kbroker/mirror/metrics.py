@@ -23,11 +23,15 @@ CONNECTIONS_MAX, HEAD_BYTES_MAX = 32, 16 << 10
 
 # Name, help and labels. docs/reference/metrics.md is written from these rows: `python -m tools.metrics --write`.
 GAUGES = (
-    ("kbroker_mirror_lag", "Offsets that a copy lacks. Absent while that is unknown.", ("topic",)),
-    ("kbroker_mirror_age_seconds", "Time since a copy last had all of its source.", ("topic",)),
+    (
+        "kbroker_mirror_lag",
+        "Number of offsets by which a copy is behind its source. Absent while the lag is unknown.",
+        ("topic",),
+    ),
+    ("kbroker_mirror_age_seconds", "Time since a copy was last caught up with its source.", ("topic",)),
     ("kbroker_mirror_stopped", "1 if a topic is stopped.", ("topic",)),
     ("kbroker_mirror_groups", "Groups in each state.", ("state",)),
-    ("kbroker_mirror_problems", "Lasting errors, which the log names.", ()),
+    ("kbroker_mirror_problems", "Number of persistent errors. See the log for details.", ()),
 )
 COPIED_BYTES = ("kbroker_mirror_copied_bytes_total", "Bytes of copied batches.")
 

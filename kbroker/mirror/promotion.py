@@ -100,7 +100,9 @@ async def cut_over(mirror: Mirror) -> Promotion:
     try:
         report = await _after_opening(mirror) if copies else found.report
     except SideError as error:
-        return opened._replace(problems=[f"they could not be compared again, so repeat the command: {error}"])
+        return opened._replace(
+            problems=[f"the topics could not be compared again, so repeat the command: {error}"]
+        )
     for each in report.topics:
         if each.lag is None and not each.reason:
             logger.warning("a promoted topic is not compared: the source lacks or hides it", topic=each.topic)
@@ -174,7 +176,7 @@ async def copy_and_open(mirror: Mirror) -> Promotion:
     names = sorted(closed - {each.name for each in copies})
     counts = await mirror.comparison.own_records([survey.copies[at] for at in names])
     earlier = [
-        f"the topic {name} is an earlier copy: delete it to copy it anew, "
+        f"the topic {name} is an earlier copy. To copy it again, delete it, "
         f"{loss_of_deletion(counts.get(name))}. If it is in production at the target, pass --exclude instead"
         for name in names
     ]
@@ -284,7 +286,9 @@ def _changes(before: Survey, now: Survey) -> list[str]:
     changed = {name for name, _ in shapes(before) ^ shapes(now)} | {
         name for name in now.verdicts if is_unsettled(now, name)
     }
-    return [f"the topic {name} has changed meanwhile: run the command again" for name in sorted(changed)]
+    return [
+        f"the topic {name} has changed in the meantime. Run the command again" for name in sorted(changed)
+    ]
 
 
 def _groups_in_use(before: Mapping[str, Use], now: Mapping[str, Use]) -> list[str]:
@@ -294,10 +298,12 @@ def _groups_in_use(before: Mapping[str, Use], now: Mapping[str, Use]) -> list[st
             uses.append(about_group(name, f": {each.error}"))
         elif each.has_members:
             uses.append(
-                about_group(name, " has members at the source: stop them, and let their sessions end")
+                about_group(
+                    name, " has members at the source. Stop them, and wait for their sessions to expire"
+                )
             )
         elif name not in before or each.offsets != before[name].offsets:
-            uses.append(about_group(name, " still commits offsets at the source: stop its consumers"))
+            uses.append(about_group(name, " is still committing offsets at the source. Stop its consumers"))
     return uses
 
 
@@ -305,12 +311,12 @@ async def _topics_in_use(source: Side, ends: Mapping[Place, int]) -> list[str]:
     uses, stable = [], await source.offsets(list(ends), admin.LATEST, isolation=READ_COMMITTED)
     for (name, index), end in (await source.offsets(list(ends), admin.LATEST)).items():
         if end != ends[name, index]:
-            uses.append(f"the topic {name} is still written at the source: stop its producers")
+            uses.append(f"the topic {name} is still being written to at the source. Stop its producers")
         elif (first := stable[name, index]) < end:
             options = ["--topic", name, "--partition", str(index), "--start-offset", str(first)]
             uses.append(
-                f"the topic {name} has an open transaction at the source: wait for its end. If it hangs, run "
-                f"`{source.cluster.commands.line('transaction abort', options=options)}`"
+                f"the topic {name} has an open transaction at the source. Wait for the transaction to end. If "
+                f"it hangs, run `{source.cluster.commands.line('transaction abort', options=options)}`"
             )
     return uses
 

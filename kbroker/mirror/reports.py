@@ -26,7 +26,7 @@ GROUP_STATES = (COPIED, BEHIND, AHEAD, IN_USE, SKIPPING, PROMOTED, FAILING, UNKN
 UNDECIDED = "undecided"  # a running mirror does not look for this state, so the metrics lack it
 
 # The reason of a closing copy that equals its source.
-UNFINISHED = "its promotion has not ended: repeat it"
+UNFINISHED = "its promotion did not finish. Run the promotion again"
 # A running mirror notes its fetches far more often. After this time, a copy that may lack records counts as abandoned.
 ABANDONED_MS = 120_000
 # Topics or groups that one message names. JSON has all.
@@ -62,7 +62,7 @@ class Freshness(NamedTuple):
         if not self.fetched_ms or now_ms - self.fetched_ms < ABANDONED_MS:
             return ""
         seconds = (now_ms - self.fetched_ms) // 1000
-        return f"no mirror has fetched it for {seconds:,} s: start `kbroker mirror follow`, or read its log"
+        return f"no mirror has fetched it for {seconds:,} s. Start `kbroker mirror follow`, or read its log"
 
 
 class TopicFacts(NamedTuple):
@@ -147,11 +147,11 @@ class Report(NamedTuple):
     def differences(self) -> list[str]:
         """Return the obstacles, or else a line for each topic and group that has not reached its source."""
         return self.obstacles() or [
-            f"the topic {each.topic} has not reached its source: run the command again"
+            f"the topic {each.topic} has not caught up with its source. Run the command again"
             for each in self.topics
             if each.lag != 0 and each.state != TopicState.PROMOTED.value
         ] + [
-            about_group(each.group, " has other offsets at the source: run the command again")
+            about_group(each.group, " has different offsets at the source. Run the command again")
             for each in self.groups
             if each.state not in (COPIED, PROMOTED)
         ]
@@ -169,8 +169,8 @@ class Report(NamedTuple):
         lines = []
         if any(each.state == UNDECIDED for each in self.groups):
             lines.append(
-                f"This is a second promotion of {some_names(self.reopened)}, so the results that groups wrote there "
-                "are deleted."
+                f"This is a second promotion of {some_names(self.reopened)}, so the results that groups wrote "
+                "there have been deleted."
             )
         lines += self._advice_for_changed_topics()
         if groups := [each.group for each in self.groups if each.summary or each.state == UNDECIDED]:
@@ -179,8 +179,8 @@ class Report(NamedTuple):
                 for each in (REWIND_GROUP, KEEP_GROUP)
             )
             lines.append(
-                f"For a group whose input stays, promote with {rewind} if its results at the target are deleted, "
-                f"so that it writes them again; else with {keep}."
+                f"For a group whose input topics are kept, promote with {rewind} if its results at the target "
+                f"were deleted, so that it writes them again. Otherwise, promote with {keep}."
             )
         return lines
 
@@ -194,8 +194,9 @@ class Report(NamedTuple):
         if not changed:
             return []
         start_over = (
-            "If you have gone back to the source, the simple way is to start over: stop the clients of this attempt in "
-            f"both clusters, and delete {', '.join(changed)} at the target, {self._loss_of(changed)}."
+            "If you have gone back to the source, it is simplest to start over. Stop the clients of this "
+            f"attempt in both clusters, and delete {', '.join(changed)} at the target, "
+            f"{self._loss_of(changed)}."
         )
         promoted = TopicState.PROMOTED.value
         if unchanged := [each.topic for each in self.topics if each.state == promoted and not each.summary]:
@@ -204,8 +205,8 @@ class Report(NamedTuple):
                 f"{self._loss_of(unchanged)}."
             )
         return [
-            "Never delete a topic that is in production at the target, such as one of an earlier stage. "
-            "Keep it with --exclude, which leaves its new records at the source.",
+            "Never delete a topic that is in production at the target, such as one from an earlier stage. Keep "
+            "it with --exclude, which leaves its new records at the source.",
             f"{start_over} If the attempt included topics that this command does not select, select them too "
             "and repeat it with --dry-run first.",
         ]
@@ -226,9 +227,9 @@ def loss_of_deletion(count: int | None) -> str:
 def with_loss(advice: str, count: int | None) -> str:
     """Add the count of `own_records` to a reason that offers a deletion among other steps."""
     if count is None:
-        return f"{advice}. A deletion loses the records that only the target has"
+        return f"{advice}. Deleting it loses the records that only the target has"
     records = f"up to {counted(count, 'record')}" if count else "no record"
-    return f"{advice}. A deletion loses {records} that only the target has"
+    return f"{advice}. Deleting it loses {records} that only the target has"
 
 
 def own_records(topic: Topic, extents: Mapping[Place, Extent], *, matches_source: bool) -> int | None:
@@ -256,7 +257,9 @@ def some_names(names: Collection[str]) -> str:
 
 def about_group(group: str, words: str) -> str:
     """Return a line that refuses a promotion because of a group."""
-    return f"the group {group}{words}; or leave it out with {option_for(EXCLUDE_GROUP, group)}"
+    return (
+        f"the group {group}{words}. Alternatively, exclude the group with {option_for(EXCLUDE_GROUP, group)}"
+    )
 
 
 def topic_report(name: str, facts: TopicFacts, now_ms: int) -> TopicReport:
@@ -268,7 +271,7 @@ def topic_report(name: str, facts: TopicFacts, now_ms: int) -> TopicReport:
     if reason or original is None:
         return TopicReport(name, state, None, reason, age)
     if not all(place in facts.extents for place in original.places):
-        return TopicReport(name, state, None, facts.error or "a partition has no leader that answers", age)
+        return TopicReport(name, state, None, facts.error or "a partition has no responding leader", age)
     extents = [facts.extents[place] for place in original.places]
     lag = sum(each.lag for each in extents)
     if state == NEW:
@@ -278,12 +281,12 @@ def topic_report(name: str, facts: TopicFacts, now_ms: int) -> TopicReport:
     if difference := _lost(extents) or facts.difference:
         state = TopicState.STOPPED.value if action is Action.FOLLOW else state
         return TopicReport(
-            name, state, None, with_loss(f"{difference}; {COPY_ANEW}", _all_records(facts)), age
+            name, state, None, with_loss(f"{difference}. {COPY_ANEW}", _all_records(facts)), age
         )
     if action is Action.FOLLOW:
         reason = facts.freshness.abandonment(now_ms) if lag else ""
     elif lag:
-        reason = f"the source has {counted(lag, 'offset')} beyond its interrupted promotion; {COPY_ANEW}"
+        reason = f"the source has {counted(lag, 'offset')} beyond its interrupted promotion. {COPY_ANEW}"
         reason = with_loss(reason, facts.own_records)
     else:
         reason = UNFINISHED
@@ -294,7 +297,7 @@ def with_surplus(report: TopicReport, surplus: str, count: int | None) -> TopicR
     """Return the report for a cut-over of a copy that may have `surplus_partitions`, and so many `own_records`."""
     if not surplus or report.lag is None:
         return report
-    return report._replace(reason=with_loss(f"{surplus}; {COPY_ANEW}, or force its promotion", count))
+    return report._replace(reason=with_loss(f"{surplus}. {COPY_ANEW}, or force its promotion", count))
 
 
 def promoted_end(copy: Topic) -> int:
@@ -310,8 +313,8 @@ def _after_promotion(name: str, facts: TopicFacts, extents: Sequence[Extent]) ->
 
     def changed(lag: int | None, change: str, count: int | None) -> TopicReport:
         reason = (
-            f"{change}: stop its producers there. If {name} is in production at the target, leave it out with --exclude. "
-            f"Otherwise delete {name} at the target, {loss_of_deletion(count)}. Before you do, run "
+            f"{change}. Stop its producers there. If {name} is in production at the target, skip it with "
+            f"--exclude. Otherwise delete {name} at the target, {loss_of_deletion(count)}. Before you do, run "
             "`kbroker mirror promote --dry-run` for advice on the topics that moved with it"
         )
         own = f"; only the target has up to {counted(count, 'record')}" if count else ""
@@ -320,14 +323,16 @@ def _after_promotion(name: str, facts: TopicFacts, extents: Sequence[Extent]) ->
     if not facts.copy.comes_from(facts.original.id):
         if not end:
             return TopicReport(name, state, 0, "")
-        return changed(end, "the source has created it again, and written to it", facts.own_records)
+        return changed(end, "it was recreated and written to at the source", facts.own_records)
     lag = end - promoted_end(facts.copy)
     if lag > 0:
         return changed(
             lag, f"the source has {counted(lag, 'offset')} beyond the promotion", facts.own_records
         )
     if lag < 0 or facts.difference or any(each.lag for each in extents):
-        return changed(None, "the source has other records than were promoted", _all_records(facts))
+        return changed(
+            None, "the source has other records than the ones that were promoted", _all_records(facts)
+        )
     return TopicReport(name, state, 0, facts.error)
 
 

@@ -17,7 +17,7 @@ EXCLUDE_GROUP, REWIND_GROUP, KEEP_GROUP = "--exclude-group", "--rewind-group", "
 
 _COMMA_OUTSIDE_BRACKETS = re.compile(r"(?:(?<!\s)\s+)?,\s*+(?![^\[]{0,255}\])")
 _TOPIC_PATTERN = re.compile(r"(?!\.\*)(?:[A-Za-z0-9._*?-]|\[!?[A-Za-z0-9._,-]+\])*")
-_HINT = "write a shell pattern, in which * is any text, such as '*.customers'"
+_HINT = "Use a shell pattern, in which * matches any text, such as '*.customers'"
 
 
 class WrongPattern(Exception):
@@ -69,12 +69,12 @@ class Selection(NamedTuple):
     def warnings(self, topics: Collection[str], groups: Collection[str]) -> list[str]:
         """Name the doubtful patterns. Raises WrongPattern for an exclusion that matches only as a regular expression."""
         if both := sorted(each for each in groups if self.rewinds(each) and self.keeps(each)):
-            raise WrongPattern(f"{REWIND_GROUP} and {KEEP_GROUP} both match the group {both[0]}: choose one")
+            raise WrongPattern(f"{REWIND_GROUP} and {KEEP_GROUP} both match the group {both[0]}. Choose one")
         found = [_narrower("--topic", each, topics) for each in self.included]
         found += [_doubt("--exclude", each, topics) for each in self.excluded]
         found += [_doubt(option, each, groups) for option, each in self.group_patterns]
         found += [
-            f"{EXCLUDE_GROUP} leaves out the group {each}, so it is not rewound"
+            f"{EXCLUDE_GROUP} excludes the group {each}, so it is not rewound"
             for each in sorted(groups)
             if self.rewinds(each) and not self.has_group(each)
         ]
@@ -93,7 +93,7 @@ def topic_patterns(texts: Iterable[str]) -> list[str]:
     patterns = split(texts)
     for each in patterns:
         if not _TOPIC_PATTERN.fullmatch(each):
-            raise WrongPattern(f"'{each}' is a regular expression, or no topic's name: {_HINT}")
+            raise WrongPattern(f"'{each}' is a regular expression or an invalid topic name. {_HINT}")
     return patterns
 
 
@@ -126,4 +126,4 @@ def _narrower(option: str, pattern: str, names: Collection[str]) -> str:
     missed = sorted(name for name in names if expression.fullmatch(name) and not fnmatchcase(name, pattern))
     if not missed:
         return ""
-    return f"{option} '{pattern}' does not match {missed[0]}, since it is no regular expression: {_HINT}"
+    return f"{option} '{pattern}' does not match {missed[0]}, because it is not read as a regular expression. {_HINT}"

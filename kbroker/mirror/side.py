@@ -92,7 +92,7 @@ class SideError(ClientError):
             super().__init__(f"the {side}: {error}", error.cause, error.detail)
             return
         words = (error.message or SENTENCES.get(error.code, "a request has failed")).rstrip(".")
-        needs = f"; the mirror needs {_RIGHTS[side, error.code]}" if self.is_refusal else ""
+        needs = f". The mirror needs {_RIGHTS[side, error.code]}" if self.is_refusal else ""
         super().__init__(f"the {side}: {words}{needs} ({error.code.name})")
 
 
@@ -155,7 +155,7 @@ class Side:
 
     def no_records_at(self, place: Place, offset: int) -> SideError:
         """Return the error for an empty response below a partition's end."""
-        why = f"{place[0]}-{place[1]} gives no records at offset {offset}, before its end"
+        why = f"{place[0]}-{place[1]} returned no records at offset {offset}, before its end"
         return SideError(self.name, ClientError(why))
 
     def leader_of(self, place: Place) -> Leader:
@@ -273,7 +273,7 @@ class Side:
                 (own if is_own else inherited)[each.name] = as_in_kafka(each.name, each.value)
         rights, problem = listed.topic_authorized_operations, ""
         if lacking := [each.name for each in _ON_TOPICS[self.name] if rights > 0 and not rights >> each & 1]:
-            problem = f"the {self.name}: the mirror's user lacks {' and '.join(lacking)} on the topic"
+            problem = f"the {self.name}: the mirror's user does not have {' and '.join(lacking)} on the topic"
         elif code := listed.error_code or described.error_code:
             problem = str(SideError(self.name, KafkaError(code_of(code))))
         return Topic(

@@ -72,7 +72,7 @@ def group_report(
 ) -> GroupReport:
     """Compare the times of a group's offsets with those of the copies."""
     if not entries:
-        return GroupReport(group, UNKNOWN, "no mirror has noted when it copied these offsets")
+        return GroupReport(group, UNKNOWN, "no mirror has recorded when it copied these offsets")
     changed_ms = max(each.changed_ms for each in entries.values())
     read_ms = min(each.read_ms for each in entries.values())
     is_capped, inputs = any(each.is_capped for each in entries.values()), {topic for topic, _ in entries}
@@ -90,11 +90,11 @@ def group_report(
     costs = []
     if ahead_of:
         costs.append(
-            f"its offsets are ahead of the copy of {some_names(ahead_of)}: results that it wrote there may be lost"
+            f"its offsets are ahead of the copy of {some_names(ahead_of)}, so results that it wrote there may be lost"
         )
     if behind:
         costs.append(
-            f"its offsets are behind the transactions in {some_names(behind)}: it may write results there twice"
+            f"its offsets are behind the transactions in {some_names(behind)}, so it may write results there twice"
         )
     return GroupReport(group, UNKNOWN, "; ".join(costs), max(0, now_ms - read_ms) // 1000, ahead_of, behind)
 
@@ -108,7 +108,7 @@ def _topic_report(topic: Topic, stored: Mapping[Place, Note], now_ms: int) -> To
             topic.problem
             or next((each.problem for each in found if each.problem), "")
             or (
-                "it may have keys that the source has deleted: a mirror has yet to check"
+                "it may have keys that the source has deleted, because no mirror has checked for them yet"
                 if is_in_doubt
                 else ""
             )

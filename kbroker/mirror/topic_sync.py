@@ -48,7 +48,7 @@ class Survey(NamedTuple):
         if self.verdicts[name].action not in (Action.ADOPT, Action.FOLLOW):
             return []
         return [
-            f"the mirror replaces {each}, as at the source. To keep the target's value, set it after the promotion"
+            f"the mirror replaces {each}, to match the source. To keep the target's value, set it after the promotion"
             for each in topics.replaced_configs(self.originals[name], self.copies[name])
         ]
 
@@ -77,7 +77,7 @@ async def check_target(target: Side) -> None:
     connection = await target.call(Cluster.any)
     if not connection.offers(RestoreRecordsRequest):
         raise ClientError(
-            f"the target at {connection.address} is no kbroker 0.12 or later: are the two swapped?"
+            f"the target at {connection.address} is not kbroker 0.12 or later. Are the source and target swapped?"
         )
 
 
@@ -86,8 +86,8 @@ async def check_source(source: Side, target: Side) -> None:
     await source.call(Cluster.metadata, [])
     if shared := set(source.cluster.brokers.values()) & set(target.cluster.brokers.values()):
         raise ClientError(
-            f"the source and the target are the same cluster, or both advertise {min(shared)}: check both addresses, "
-            "and advertised.listeners"
+            f"the source and the target are the same cluster, or both advertise {min(shared)}. Check both "
+            "addresses, and advertised.listeners"
         )
 
 
@@ -176,7 +176,7 @@ class TopicSync:
             and (await self.source.call(Cluster.any)).offers(RestoreRecordsRequest)
         ):
             raise ClientError(
-                f"the source and the target are the same cluster, {self.source.cluster_id}: check both addresses"
+                f"the source and the target are the same cluster, {self.source.cluster_id}. Check both addresses"
             )
 
     async def _of_other_sources(
@@ -236,7 +236,7 @@ class TopicSync:
             logger.warning(
                 "the source is tiered, but the copy keeps all records on the target's disks",
                 topic=name,
-                cure="if they may not fit, set remote.storage.enable=true on the copy",
+                cure="if the records may not fit, set remote.storage.enable=true on the copy",
             )
         return True
 

@@ -25,7 +25,7 @@ from kbroker.model import same_cluster_id, uuid_text
 ONE_TIME = "once"
 # The states of topics without a mark of this source.
 NEW, LEFT_OUT = "new", "left-out"
-COPY_ANEW = "delete the copy to copy it anew, or leave it out with --exclude"
+COPY_ANEW = "Delete the copy to copy it again, or skip it with --exclude"
 # Redpanda's delete.retention.ms=-1 keeps tombstones for ever. Kafka has no such value, and adds this one to a timestamp.
 FOR_EVER_MS = 100 * 365 * 86_400_000
 
@@ -98,12 +98,12 @@ class Verdict(NamedTuple):
 
 
 RECREATED = "the source has deleted it, and created it again"
-_GONE = "the source has deleted it, or hides it from this user: delete or exclude the copy"
+_GONE = "the source has deleted it, or hides it from this user. Delete or exclude the copy"
 
 
 def has_records(count: int) -> Verdict:
     """Return the verdict on a topic that cannot be adopted, because it has up to so many records."""
-    reason = f"the target's topic has records of its own, up to {count:,}: exclude or delete it"
+    reason = f"the target's topic has records of its own (up to {count:,}). Exclude or delete it"
     return Verdict(Action.NONE, LEFT_OUT, reason)
 
 
@@ -151,17 +151,17 @@ def stopped(detail: str) -> Verdict:
 
 def stop_reason(detail: str) -> str:
     """Return the reason of a stopped copy, with its cure."""
-    return f"{detail}; {COPY_ANEW}"
+    return f"{detail}. {COPY_ANEW}"
 
 
 def _refusal_of_adoption(original: Topic, copy: Topic) -> Verdict | None:
     if (mark := mirror_mark(copy.configs)) is not None:
-        reason = f"the target's topic comes from another cluster, {mark.cluster_id}: delete or exclude it"
+        reason = f"the target's topic comes from another cluster, {mark.cluster_id}. Delete or exclude it"
         return Verdict(Action.NONE, LEFT_OUT, reason, advises_deletion=True)
     if not state_of(copy.configs).is_writable and copy.configs[RESTORE_SOURCE] != ADOPTED:
         return Verdict(Action.NONE, LEFT_OUT, "the target's topic is being restored")
     if copy.partitions > original.partitions:
-        reason = "the target's topic has more partitions: delete or exclude it"
+        reason = "the target's topic has more partitions. Delete or exclude it"
         return Verdict(Action.NONE, LEFT_OUT, reason, advises_deletion=True)
     return Verdict(Action.NONE, LEFT_OUT, copy.problem) if copy.problem else None
 

@@ -41,7 +41,7 @@ def test_a_stuck_group_shows_its_record_member_and_transaction_and_skips_the_rec
             expect(page.locator(".reason")).to_contain_text("at offset 1 for at least")
         assert 0 == page.locator("#injected").count()
         page.get_by_role("link", name="Skip it").click()
-        expect(page.get_by_role("alert")).to_contain_text("stop what reads with it first")
+        expect(page.get_by_role("alert")).to_contain_text(". Stop its consumers first")
 
     page.reload()
     expect(page.get_by_role("region", name="Preview")).to_contain_text("skips 1 offset")

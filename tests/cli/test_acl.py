@@ -48,7 +48,7 @@ def test_a_denied_consumer_is_told_what_it_may_not_do(cli, acl, broker):
     topic = broker.create_topic("described-only")
     acl(f"allow anne describe --topic {topic}")
 
-    assert f"{topic}-0 cannot be read: you may not" in cli("consume", topic, *ANNE, code=1).err
+    assert f"{topic}-0 cannot be read: you are not authorized" in cli("consume", topic, *ANNE, code=1).err
 
 
 def test_a_list_shows_the_acls_that_apply_by_prefix_and_to_everybody(acl):
@@ -98,7 +98,7 @@ def test_an_acl_that_would_never_apply_is_refused(acl, words, cure):
 def test_a_denial_says_what_was_denied_and_how_to_allow_it(cli, acl):
     denied = cli("produce", "closed", *ANNE, stdin=b"a\n", code=1).err
 
-    assert "you may not use or create the topic 'closed'" in denied
+    assert "you are not authorized to use or create the topic 'closed'" in denied
     assert "kbroker acl allow User:anne describe --cluster" in cli("user", "list", *ANNE, code=1).err
 
 
@@ -129,7 +129,9 @@ def test_a_user_who_may_only_list_groups_gets_the_list_without_their_lag(cli, ac
     acl("remove anne describe --cluster")
 
     assert {"lag-seen": ["0", "1"], "lag-hidden-1": ["-", "-"], "lag-hidden-2": ["-", "-"]} == rows
-    assert err.startswith("members and lag of lag-hidden-1 and 1 other group are unknown: you may not")
+    assert err.startswith(
+        "members and lag of lag-hidden-1 and 1 other group are unknown: you are not authorized"
+    )
 
 
 def warnings_of(done):
@@ -174,7 +176,7 @@ def test_an_acl_for_a_mistyped_user_is_stored_with_a_warning_each_time(cli, acl,
 def test_a_certificates_subject_is_compared_with_those_of_other_acls(acl):
     assert [] == warnings_of(acl("allow CN=erin,O=shop consume --group g"))
     assert [] == warnings_of(acl("allow CN=fred,O=shop consume --group g"))
-    assert ["no other ACL names the user 'CN=eirn,O=shop': did you mean CN=erin,O=shop?"] == warnings_of(
+    assert ["no other ACL refers to the user 'CN=eirn,O=shop': did you mean CN=erin,O=shop?"] == warnings_of(
         acl("allow CN=eirn,O=shop consume --group g")
     )
 
@@ -218,7 +220,7 @@ def test_the_grants_that_denials_propose_allow_the_command(cli, acl, broker, top
     grants = []
 
     while (done := cli(*words, stdin=b"a\n", code=None)).code:
-        [grant] = re.findall(r"kbroker acl (allow .*?) \(", done.err)
+        [grant] = re.findall(r"kbroker acl (allow .*?)` \(", done.err)
         assert grant not in grants, done.err
         assert grant.endswith(f" -b {broker.bootstrap_servers}")
         grants.append(grant)

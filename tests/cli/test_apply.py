@@ -604,7 +604,7 @@ def test_thousands_of_unknown_names_give_few_warnings_and_a_denial_comes_first(a
     warnings = applied(json.dumps({"acls": acls}), "--check", "-o", "json", code=1).json["warnings"]
 
     assert (21, "the new ACLs contain more unknown names") == (len(warnings), warnings[-1])
-    assert warnings[0].endswith("no other ACL names the user 'cn=4999': did you mean CN=4999?")
+    assert warnings[0].endswith("no other ACL refers to the user 'cn=4999': did you mean CN=4999?")
 
 
 @pytest.mark.parametrize(

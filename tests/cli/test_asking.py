@@ -114,7 +114,7 @@ def test_a_question_names_its_cluster_and_an_override_before_the_answer(
 
     with asked(process, "topic", "delete", topic, "--command-config", file) as (_, _, screen):
         assert [
-            f"KBROKER_BOOTSTRAP overrides {file}: asking {servers}, not {nobody}",
+            f"KBROKER_BOOTSTRAP overrides {file}: connecting to {servers}, not {nobody}",
             f"cluster {servers} (from KBROKER_BOOTSTRAP): delete {topic} and all records in it? [y/N]: ",
         ] == screen.splitlines()
 

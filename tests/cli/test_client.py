@@ -161,7 +161,7 @@ def test_a_list_that_a_limit_has_cut_says_so_and_ends_with_1(cli, broker, monkey
         done = cli(*LIST, code=1)
 
     assert 1 == len(done.rows)
-    assert "busiest clients, and leaves out 2" in done.err
+    assert "busiest clients, and omits 2" in done.err
     assert "open connections only" in done.err
 
 

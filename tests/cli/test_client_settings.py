@@ -52,7 +52,9 @@ def test_flags_override_the_file():
 @pytest.mark.parametrize("empty", ["", " "])
 def test_servers_that_were_given_empty_are_not_the_default(empty):
     """A shell makes it of "$UNSET": what was meant for another cluster must not go to this machine's."""
-    with pytest.raises(ClientError, match="--bootstrap-server is empty: give HOST:PORT, or leave it out"):
+    with pytest.raises(
+        ClientError, match=r"--bootstrap-server is empty\. Specify HOST:PORT, or omit it to use"
+    ):
         made({"bootstrap.servers": "there:1"}, bootstrap=empty)
 
 
@@ -84,31 +86,38 @@ def test_a_file_names_the_cluster(of_file, text, encoding):
     [
         (
             "bootstrap.server=there:1",
-            "'bootstrap.server' is no option of Kafka's clients: did you mean bootstrap.servers?",
+            "'bootstrap.server' is not a Kafka client option. Did you mean bootstrap.servers?",
         ),
-        ("bootstrap_servers=there:1", "did you mean bootstrap.servers?"),
-        ("BOOTSTRAP.SERVERS=there:1", "did you mean bootstrap.servers?"),
-        ("brokers=there:1\nssl.protocol=TLS", "has no bootstrap.servers, and 'brokers' is no option"),
-        ('{"bootstrap.servers": "there:1"}', "is JSON: write a line NAME=VALUE"),
+        ("bootstrap_servers=there:1", "Did you mean bootstrap.servers?"),
+        ("BOOTSTRAP.SERVERS=there:1", "Did you mean bootstrap.servers?"),
+        (
+            "brokers=there:1\nssl.protocol=TLS",
+            "has no bootstrap.servers, and 'brokers' is not a Kafka client option",
+        ),
+        ('{"bootstrap.servers": "there:1"}', "is JSON. Use one NAME=VALUE"),
         ('{\n  "security.protocol": "SSL"\n}'.encode("utf-16"), "is JSON"),
-        ("kafka:\n  servers: there:1", "has no bootstrap.servers, and line 1 is no option"),
-        ("listeners=PLAINTEXT://:9092", "has no bootstrap.servers, and 'listeners' is no option"),
+        ("kafka:\n  servers: there:1", "has no bootstrap.servers, and line 1 is not a Kafka client option"),
+        (
+            "listeners=PLAINTEXT://:9092",
+            "has no bootstrap.servers, and 'listeners' is not a Kafka client option",
+        ),
         ("bootstrap.controllers=there:1", "has no bootstrap.servers"),
         (
             "bootstrap.servers=",
-            "bootstrap.servers is empty: write bootstrap.servers=HOST:PORT into it, or give -b",
+            "bootstrap.servers is empty. Add bootstrap.servers=HOST:PORT to the file, or pass -b",
         ),
         ("bootstrap.servers=,", "bootstrap.servers: the list of bootstrap servers is empty"),
         (
             "",
-            "holds no option, so it names no cluster: write bootstrap.servers=HOST:PORT into it, or give -b",
+            "contains no options, so it does not specify a cluster. "
+            "Add bootstrap.servers=HOST:PORT to the file, or pass -b",
         ),
-        ("# bootstrap.servers=there:1\n", "holds no option, so it names no cluster"),
-        ("hunter2", "and line 1 is no option"),
-        ("x" * 200 + "=1", f"and '{'x' * 60}...' is no option"),
+        ("# bootstrap.servers=there:1\n", "contains no options, so it does not specify a cluster"),
+        ("hunter2", "and line 1 is not a Kafka client option"),
+        ("x" * 200 + "=1", f"and '{'x' * 60}...' is not a Kafka client option"),
         ("bootstrap.servers=there:1".encode("utf-16-le"), "either UTF-16 without a byte-order mark"),
         ("bootstrap.servers=there:1".encode("utf-32"), "encoded in UTF-32: save it as UTF-8"),
-        ("#" * (5 << 20), "is larger than 4 MiB: is it the right file?"),
+        ("#" * (5 << 20), "is larger than 4 MiB. Is it the right file?"),
     ],
 )
 def test_a_file_that_was_meant_to_name_a_cluster_never_means_this_machines(of_file, text, said):
@@ -140,12 +149,12 @@ def test_an_address_beside_the_file_needs_none_in_it(of_file, text):
     [
         (
             "secuirty.protocol=SSL",
-            "'secuirty.protocol' is no option of Kafka's clients: did you mean security.protocol?",
+            "'secuirty.protocol' is not a Kafka client option. Did you mean security.protocol?",
         ),
-        ("ssl.trustore.location=ca.pem", "did you mean ssl.truststore.location?"),
+        ("ssl.trustore.location=ca.pem", "Did you mean ssl.truststore.location?"),
         (
             'security.protocol="SSL"',
-            'the quotes around security.protocol="SSL" belong to the value here: leave them out',
+            'the quotes around security.protocol="SSL" are read as part of the value. Remove them',
         ),
     ],
 )
@@ -188,7 +197,7 @@ def test_a_variable_that_overrides_the_files_cluster_is_reported(of_file):
     notice = of_file(text, bootstrap="here:2", by_variable=True).notice
 
     assert notice.startswith("KBROKER_BOOTSTRAP overrides ")
-    assert notice.endswith("client.properties: asking here:2, not there:1")
+    assert notice.endswith("client.properties: connecting to here:2, not there:1")
     assert "" == of_file(text, bootstrap="PLAINTEXT://there:1", by_variable=True).notice
     assert "" == of_file("client.id=me", bootstrap="here:2", by_variable=True).notice
     assert "" == of_file(text, bootstrap="here:2").notice
@@ -240,13 +249,19 @@ def said(**flags):
         ({"ca": "nowhere.pem"}, "--ca {}/nowhere.pem cannot be read: No such file or directory"),
         (
             {"ca": "key.pem"},
-            "--ca {}/key.pem holds no certificate in PEM: give the file of the authority's certificate",
+            "--ca {}/key.pem contains no PEM certificate. Specify the CA certificate file",
         ),
         ({"cert": "nowhere.pem"}, "--cert {}/nowhere.pem cannot be read: No such file or directory"),
-        ({"cert": "cert.pem"}, "--cert {}/cert.pem holds no private key in PEM: give its file as --key FILE"),
-        ({"key": "key.pem"}, "--key {}/key.pem holds no certificate in PEM: give its file as --cert FILE"),
-        ({"cert": "cert.pem", "key": "ca.pem"}, "--key {}/ca.pem holds no private key in PEM"),
-        ({"cert": "key.pem", "key": "key.pem"}, "--cert {}/key.pem holds no certificate in PEM"),
+        (
+            {"cert": "cert.pem"},
+            "--cert {}/cert.pem contains no PEM private key. Pass the key with --key FILE",
+        ),
+        (
+            {"key": "key.pem"},
+            "--key {}/key.pem contains no PEM certificate. Pass the certificate with --cert FILE",
+        ),
+        ({"cert": "cert.pem", "key": "ca.pem"}, "--key {}/ca.pem contains no PEM private key"),
+        ({"cert": "key.pem", "key": "key.pem"}, "--cert {}/key.pem contains no PEM certificate"),
     ],
 )
 def test_files_that_do_not_fit_are_one_sentence(files, flags, words):
@@ -264,7 +279,7 @@ def test_files_that_do_not_fit_are_one_sentence(files, flags, words):
         ({"cert": "ca.pem", "key": "key.pem"}, "the private key of --cert {0}/ca.pem and --key {0}/key.pem "),
         (
             {"cert": "sealed.pem"},
-            "the private key of --cert {0}/sealed.pem is encrypted. Set ssl.key.password in a file for --command-config.",
+            "the private key of --cert {0}/sealed.pem is encrypted. Set ssl.key.password in the --command-config file.",
         ),
     ],
 )
@@ -287,9 +302,8 @@ def test_an_authority_in_another_form_is_told_how_it_becomes_pem(files):
 
     sentence = said(ca=files / "ca.der")
 
-    assert sentence.startswith(
-        f"--ca {files}/ca.der holds no certificate in PEM: `openssl x509 -in {files}/ca.der"
-    )
+    assert sentence.startswith(f"--ca {files}/ca.der contains no PEM certificate. ")
+    assert f"run `openssl x509 -in {files}/ca.der" in sentence
 
 
 def test_the_ca_flag_overrides_the_truststore_of_the_file(files):

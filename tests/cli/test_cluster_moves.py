@@ -48,7 +48,7 @@ def test_a_fourth_broker_is_filled_emptied_and_unregistered(cli, monkeypatch):
         with monkeypatch.context() as typed:
             typed.setattr(questions, "find_caller", lambda: questions.Caller.TYPED_WITH_PIPE)
             typed.setattr(plans, "deletions", lambda plan: "the other disks are full")
-            assert "give --yes" in cli("cluster", "remove", 3, code=1).err
+            assert "Pass --yes" in cli("cluster", "remove", 3, code=1).err
         assert [] == cli("cluster", "balance", "--dry-run", "-o", "json").json["leaving"]
         assert "is being emptied" in cli("cluster", "remove", 3, "--no-wait").out
         status_when(cli, lambda found: found["brokers"][3]["state"] == "leaving")

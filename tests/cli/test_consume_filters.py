@@ -97,8 +97,8 @@ def test_a_filter_follows_new_records(cli, process, topic):
 @pytest.mark.parametrize(
     ("options", "hint"),
     [
-        (["--filter", "value.total > 100"], "numbers stand in backticks"),
-        (["--filter", "total"], "write value.total"),
+        (["--filter", "value.total > 100"], "numbers in backticks"),
+        (["--filter", "total"], ". Write value.total"),
         (["--search", " "], "Check for an unset shell variable"),
         (["-H", ""], "Check for an unset shell variable"),
     ],

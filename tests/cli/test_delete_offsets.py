@@ -54,7 +54,10 @@ def test_a_running_group_keeps_the_offsets_of_the_topic_that_it_reads(
 
     done = cli("group", "delete-offsets", group, "-t", topic, "-t", other, code=1)
 
-    assert (3, True) == (len(done.rows), f"{other}: a member of the group reads it" in done.err)
+    assert (3, True) == (
+        len(done.rows),
+        f"{other}: a member of the group is subscribed to the topic. Stop" in done.err,
+    )
     assert {(other, 0)} == broker.committed_offsets(group).keys()
     ending(member)
 

@@ -74,7 +74,7 @@ def test_a_listener_is_tested_through_another_address_than_it_advertises(cli):
         with Broker(
             {"listeners": f"PLAINTEXT://127.0.0.1:{port}", "advertised.listeners": f"PLAINTEXT://{told}"}
         ):
-            assert "nobody listens" in failure(cli("doctor", "-b", told, code=1))[1]
+            assert "nothing is listening" in failure(cli("doctor", "-b", told, code=1))[1]
 
             found = checks(cli("doctor", "-b", told, "--connect-to", f"{told}=127.0.0.1:{port}"))
 
@@ -95,7 +95,7 @@ def test_json_is_one_document(cli):
 # -- what is wrong with the address
 
 CLOSED_PORT_CURE = (
-    "start the broker and wait until it serves, or give the port of its listener. A running broker may keep "
+    "start the broker and wait until it is ready, or specify the port of its listener. A running broker may keep "
     "this port closed while it waits for a majority of its voters. If its log says so, start the missing voters"
 )
 
@@ -103,13 +103,13 @@ CLOSED_PORT_CURE = (
 def test_an_address_without_a_listener_fails_the_check(cli, nobody):
     done = cli("doctor", "-b", nobody, code=1)
 
-    assert ["bootstrap: connection", f"nobody listens at {nobody}", CLOSED_PORT_CURE] == failure(done)
+    assert ["bootstrap: connection", f"nothing is listening at {nobody}", CLOSED_PORT_CURE] == failure(done)
 
 
 @pytest.mark.parametrize(
     ("port", "cure"),
     [
-        (9092, CLOSED_PORT_CURE.replace("its listener", "its listener (9092 where none is given)")),
+        (9092, CLOSED_PORT_CURE.replace("its listener", "its listener (the default is 9092)")),
         (9093, CLOSED_PORT_CURE),
     ],
 )
@@ -133,7 +133,7 @@ def test_json_tells_of_failures_too(cli, nobody):
 def test_a_name_that_does_not_resolve(cli):
     check, detail, cure = failure(cli("doctor", "-b", "nowhere.invalid:9092", code=1))
 
-    assert ("bootstrap: name", True) == (check, detail.startswith("nowhere.invalid has no address"))
+    assert ("bootstrap: name", True) == (check, detail.startswith("nowhere.invalid cannot be resolved"))
     assert "--bootstrap-server" in cure
 
 
@@ -147,7 +147,7 @@ def test_an_advertised_address_that_clients_cannot_use(cli, advertised, check):
         found = failure(cli("doctor", "-b", wrong.bootstrap_servers, code=1))
 
     assert check == found[0]
-    assert "advertised.listeners of broker 7" in found[2]
+    assert "advertised.listeners on broker 7" in found[2]
 
 
 # -- TLS
@@ -191,9 +191,9 @@ def test_a_certificate_is_trusted_without_the_root_and_clients_that_want_one_are
     assert {"ok"} == {status for status, *_ in found.values()}
     assert ("warning", True) == (
         status,
-        detail.startswith("kcat and other clients of librdkafka do not accept"),
+        detail.startswith("kcat and other librdkafka clients do not accept"),
     )
-    assert "the root authority" in cure
+    assert "the root CA" in cure
 
 
 @pytest.fixture
@@ -244,9 +244,9 @@ def test_plain_text_to_a_tls_port(cli, authority, tmp_path):
         check, detail, cure = failure(cli("doctor", "-b", broker.bootstrap_servers, code=1))
         other = cli("topic", "list", "-b", broker.bootstrap_servers, code=1)
 
-    assert ("bootstrap: Kafka", f"{broker_at(detail)} speaks TLS, not plain text") == (check, detail)
-    assert cure.startswith("say --tls")
-    assert "if it is a TLS listener, say --tls" in other.err
+    assert ("bootstrap: Kafka", f"{broker_at(detail)} uses TLS, not plaintext") == (check, detail)
+    assert cure.startswith("pass --tls")
+    assert "If it is a TLS listener, pass --tls" in other.err
     assert "cut off from the controller" in other.err  # which a client cannot tell from it
 
 
@@ -258,17 +258,20 @@ def test_tls_to_a_plain_port(cli, broker):
     check, detail, cure = failure(cli("doctor", "--tls", code=1))
     other = cli("topic", "list", "--tls", code=1)
 
-    assert ("bootstrap: TLS", f"{broker.bootstrap_servers} speaks plain text, not TLS") == (check, detail)
-    assert cure.startswith("leave out --tls")
-    assert "if it is a listener without TLS, leave out --tls, and --ca, --cert and --key" in other.err
+    assert ("bootstrap: TLS", f"{broker.bootstrap_servers} uses plaintext, not TLS") == (check, detail)
+    assert cure.startswith("remove --tls")
+    assert (
+        "If the listener does not use TLS, remove --tls and the options that imply it (--ca, --cert and --key"
+        in other.err
+    )
 
 
 @pytest.mark.parametrize(
     ("names", "expires", "trusted", "said", "cured"),
     [
-        (["elsewhere.example"], None, True, "is for other names", "subjectAltName"),
-        (["127.0.0.1"], None, False, "that is not known here|no authority that is trusted", "--ca FILE"),
-        (["127.0.0.1"], -1, True, "has expired", "renew it"),
+        (["elsewhere.example"], None, True, "does not match the host name", "subjectAltName"),
+        (["127.0.0.1"], None, False, "an unknown CA|does not chain to a trusted CA", "--ca FILE"),
+        (["127.0.0.1"], -1, True, "has expired", "renew the certificate"),
     ],
 )
 def test_certificates_that_are_not_accepted(
@@ -287,7 +290,7 @@ def test_certificates_that_are_not_accepted(
     assert re.search(said, detail), detail
     assert cured in cure
     assert re.search(said, other.err), other.err
-    assert cured in other.err
+    assert cured.replace("renew", "Renew") in other.err
 
 
 def test_a_certificate_that_ends_soon_is_a_warning(cli, authority, ca, tmp_path):
@@ -334,10 +337,10 @@ def test_a_missing_client_certificate_is_reported_with_its_flag(cli, asking, aut
     other = cli("topic", "list", *asking, code=1)
     well = cli("doctor", *asking, "--cert", identity_of(authority, tmp_path, "client"))
 
-    assert "ask" in detail
-    assert "for a client certificate" in detail
-    assert cure.startswith("give one by --cert FILE")
-    assert "for a client certificate; give one by --cert FILE" in other.err
+    assert "require" in detail
+    assert "a client certificate" in detail
+    assert cure.startswith("pass a certificate with --cert FILE")
+    assert "requires a client certificate. Pass a certificate with --cert FILE" in other.err
     assert "failed" not in well.out
     assert ["ok", "our certificate"] == well.rows[0][:2]
 
@@ -350,8 +353,8 @@ def test_our_own_certificate_that_has_expired(cli, asking, authority, tmp_path):
     other = cli("topic", "list", *asking, "--cert", certificate, code=1)
 
     assert ["failed", "our certificate", f"it has expired on {gone:%Y-%m-%d}"] == done.rows[0][:3]
-    assert "our certificate has expired, it says" in done.rows[-1][2]
-    assert "our certificate has expired, it says; renew the certificate in --cert" in other.err
+    assert "the client certificate has expired" in done.rows[-1][2]
+    assert "the client certificate has expired. Renew the certificate in --cert" in other.err
 
 
 def test_a_certificate_of_ours_that_is_signed_by_somebody_else(cli, strict, tmp_path, caplog):
@@ -361,8 +364,8 @@ def test_a_certificate_of_ours_that_is_signed_by_somebody_else(cli, strict, tmp_
         _, detail, cure = failure(cli("doctor", *flags, "--cert", certificate, code=1))
 
     # the broker says it after the alert, and may do so after we have gone: it is stopped now
-    assert "it does not trust the authority of our certificate" in detail
-    assert "in its ssl.truststore" in cure
+    assert "it does not trust the client certificate's CA" in detail
+    assert "in the broker's ssl.truststore" in cure
     assert "the client's certificate is not accepted: unable to get local issuer certificate" in caplog.text
     assert "add the client's certificate or its CA certificate to ssl.truststore.*" in caplog.text
 
@@ -377,8 +380,11 @@ def test_a_key_or_a_certificate_that_is_not_in_the_file(cli, authority, tmp_path
     no_key = cli("topic", "list", "--cert", certificate, code=1)
     no_certificate = cli("topic", "list", "--key", key, code=1)
 
-    assert f"--cert {certificate} holds no private key in PEM: give its file as --key FILE" in no_key.err
-    assert f"--key {key} holds no certificate in PEM: give its file as --cert FILE" in no_certificate.err
+    assert f"--cert {certificate} contains no PEM private key. Pass the key with --key FILE" in no_key.err
+    assert (
+        f"--key {key} contains no PEM certificate. Pass the certificate with --cert FILE"
+        in no_certificate.err
+    )
 
 
 # -- what listens there is something else
@@ -426,11 +432,11 @@ OLD = encode_response(
 @pytest.mark.parametrize(
     ("reply", "said"),
     [
-        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "a web server listens at"),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "a web server is listening at"),
         (b"SSH-2.0-OpenSSH_9.2\r\n", "is not Kafka"),
-        (b"\x00\x00\x00\x10" + b"\xff" * 16, "answers what is no Kafka"),
-        (b"", "closes the connection at the first request"),
-        (OLD, "it speaks Produce up to version 2, 3 is needed"),
+        (b"\x00\x00\x00\x10" + b"\xff" * 16, "sent an invalid Kafka"),
+        (b"", "closed the connection on the first request"),
+        (OLD, "the broker supports Produce up to version 2, but version 3 is required"),
     ],
 )
 def test_a_server_that_is_no_kafka_or_too_old_fails_the_check(cli, reply, said):
@@ -446,7 +452,7 @@ def test_a_listener_that_says_nothing(cli, monkeypatch):
         _, detail, _ = failure(cli("doctor", "-b", address, code=1))
         _, by_tls, _ = failure(cli("doctor", "-b", address, "--tls", code=1))
 
-    assert f"{address} takes connections and says nothing within 0 s" == detail == by_tls
+    assert f"{address} accepts connections but did not respond within 0 s" == detail == by_tls
 
 
 async def test_what_was_found_is_told_while_the_next_step_waits(monkeypatch):
@@ -473,9 +479,7 @@ def test_a_broker_that_accepts_and_never_answers_is_reported_as_such(cli, monkey
     with answering(None) as address:
         failed = cli("topic", "list", "-b", address, code=1)
 
-    assert failed.err.startswith(
-        f"Error: {address} did not answer within 0 s, though it takes connections; is "
-    )
+    assert failed.err.startswith(f"Error: {address} accepts connections but did not respond within 0 s. ")
 
 
 # -- what only numbers show
@@ -513,12 +517,13 @@ def test_the_survivor_of_a_lost_majority_has_no_controller(cli, monkeypatch):
             assert time.monotonic() < deadline, found
             time.sleep(0.1)
         assert (
-            "no controller: start the missing voters" in cli("cluster", "status", "-b", survivor, code=1).err
+            "no controller, so start the missing voters"
+            in cli("cluster", "status", "-b", survivor, code=1).err
         )
         cluster.kill(0)
 
     status, detail, cure = found["controller"]
     assert "failed" == status
-    assert "no majority" in detail
+    assert "cannot reach a majority" in detail
     assert "kbroker recover" in cure
     assert "partitions" not in found

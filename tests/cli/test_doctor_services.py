@@ -42,7 +42,11 @@ def test_a_schema_is_registered_read_and_deleted_and_a_read_only_registry_is_onl
 def test_a_process_that_does_not_run_fails_with_a_cure(cli, nobody, flag, check):
     found, detail, cure = failure(cli("doctor", flag, f"http://{nobody}", code=1))
 
-    assert (check, True, True) == (found, "cannot be reached" in detail, cure.startswith("start it"))
+    assert (check, True, True) == (
+        found,
+        "cannot be reached" in detail,
+        cure.startswith(f"start the {check}"),
+    )
 
 
 def test_a_console_passes_by_its_own_name_until_it_loses_its_broker(cli):
@@ -56,7 +60,7 @@ def test_a_console_passes_by_its_own_name_until_it_loses_its_broker(cli):
         assert "--url" in failure(through("other.test", 1))[2]
         own.stop()
         eventually(lambda: through("localhost", None).code, "a failure")
-        assert "reaches no broker" in failure(through("localhost", 1))[1]
+        assert "cannot reach any broker" in failure(through("localhost", 1))[1]
 
 
 @pytest.mark.parametrize("url", ["localhost:9088", "http://", "http://a b", "http://host:port"])

@@ -125,7 +125,8 @@ def test_an_address_without_a_listener_is_an_error(cli, nobody, command):
     failed = cli(*command.split(), "-b", nobody, code=1)
 
     assert (
-        f"Error: nobody listens at {nobody}; is the broker running, and is this its address? A running broker may keep "
+        f"Error: nothing is listening at {nobody}. Check that the broker is running and that the address is correct. "
+        "A running broker may keep "
         "this port closed while it waits for a majority of its voters. If its log says so, start the missing voters\n"
         == failed.err
     )
@@ -138,8 +139,8 @@ def test_the_second_bootstrap_server_serves_when_the_first_does_not(cli, broker,
 def test_a_host_without_an_address(cli):
     failed = cli("topic", "list", "-b", "nowhere.invalid", code=1)
 
-    assert failed.err.startswith("Error: the host 'nowhere.invalid' has no address (")
-    assert failed.err.endswith("); is this its name?\n")
+    assert failed.err.startswith("Error: the host 'nowhere.invalid' cannot be resolved (")
+    assert failed.err.endswith("). Check the host name\n")
 
 
 def test_a_terminal_gets_a_table_and_no_control_characters(process, cli, broker, topic):

@@ -30,7 +30,7 @@ def test_doctor_proposes_no_acl_for_its_own_group_and_topic(cli):
     with Broker(config=config) as denying:
         report = cli("doctor", "-b", denying.bootstrap_servers, code=1).out
 
-    assert "only this check needs DESCRIBE" in report
+    assert ". Only this check needs DESCRIBE" in report
     assert "OPERATION" not in report
 
 

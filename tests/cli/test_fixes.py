@@ -16,7 +16,7 @@ def test_every_cause_has_a_fix():
 def test_the_fix_follows_the_message_with_the_errors_detail():
     error = ClientError("there:1 does not offer {PLAIN}", Cause.MECHANISM_NOT_OFFERED, "{SCRAM}")
 
-    assert "there:1 does not offer {PLAIN}; set --sasl-mechanism (sasl.mechanism) to {SCRAM}" == say(error)
+    assert "there:1 does not offer {PLAIN}. Set --sasl-mechanism (sasl.mechanism) to {SCRAM}" == say(error)
 
 
 def test_the_client_names_no_flag():

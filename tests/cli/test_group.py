@@ -234,7 +234,7 @@ def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, 
     assert {told["members"][0]["member"]} == {part["member"] for part in told["partitions"]}
     assert {"kbroker-cli"} == {part["client"] for part in told["partitions"]}
     refused = cli("group", "reset-offsets", group, "--topic", filled, "--to", "end", "--execute", code=1)
-    why = f"group {group} has a member (Stable): stop what reads with it first"
+    why = f"group {group} has a member (Stable). Stop its consumers first"
     assert f"Error: {why}\n" == refused.err
     planned = cli("group", "reset-offsets", group, "--topic", filled, "--to", "end")
     assert f"nothing has been changed, and the reset cannot be executed now: {why}\n" == planned.err
@@ -331,7 +331,8 @@ def test_a_reset_of_a_streams_group_moves_a_repartition_topic_only_if_it_is_name
     done = cli("group", "reset-offsets", group, "--to", "beginning", "--execute")
 
     assert (
-        f"the repartition topic {repartition} keeps its offsets, unless you name it\n{on_cluster}" == done.err
+        f"the repartition topic {repartition} keeps its offsets unless you specify it explicitly\n{on_cluster}"
+        == done.err
     )
     assert [(group, 0), (repartition, 1)] == [
         (each["topic"], each["committed"])

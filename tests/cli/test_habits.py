@@ -68,14 +68,17 @@ from kbroker.cli.habits import ELSEWHERE
         ("consume -L", "Use `kbroker topic list`"),
         (
             "topic delete orders \u2013b other:9092",
-            "'\u2013b' begins with a dash that is none of the keyboard's",
+            "'\u2013b' begins with a typographic dash. Retype",
         ),
-        ("group delete billing \u2014command-config x", "'\u2014command-config' begins with a dash"),
+        (
+            "group delete billing \u2014command-config x",
+            "'\u2014command-config' begins with a typographic dash",
+        ),
         (
             "produce orders -K ",
             "--key-separator is empty. Specify the text that separates the key from the value",
         ),
-        ("topic describe \udce4", "'\ufffd' is not in UTF-8: is this terminal set to another encoding?"),
+        ("topic describe \udce4", "'\ufffd' is not in UTF-8. Is this terminal set to another encoding?"),
     ],
 )
 def test_another_tools_syntax_is_refused_with_kbrokers_equivalent(cli, line, said):
@@ -160,15 +163,18 @@ def test_an_output_is_named_in_capitals_too(cli, topic):
 def test_a_record_key_given_as_the_tls_key_option_gets_a_hint(cli, topic):
     failed = cli("produce", topic, "--key", "k1", stdin=b"x\n", code=1)
 
-    assert "--key is a file with a key for TLS, and k1 is none; to set a record's key, use -k" in failed.err
+    assert (
+        "--key expects a TLS private key file, but k1 is not a file; to set a record's key, use -k"
+        in failed.err
+    )
     assert "| kbroker produce TOPIC -K :" in failed.err
 
 
 def test_the_hint_for_the_tls_key_option_fits_the_command(cli, topic):
     consuming = cli("consume", topic, "--key", "ann", code=1).err
 
-    assert "ann is none; use -k KEY to print only the records with that key" in consuming
-    assert cli("topic", "list", "--key", "ann", code=1).err.endswith("ann is none; check its path\n")
+    assert "ann is not a file; use -k KEY to print only the records with that key" in consuming
+    assert cli("topic", "list", "--key", "ann", code=1).err.endswith("ann is not a file; check its path\n")
 
 
 def test_a_name_that_begins_with_a_dash_is_accepted_after_a_double_dash(cli):
@@ -197,6 +203,6 @@ def test_a_variable_that_overrides_the_file_is_reported_once(cli, tmp_path, brok
 
     assert topic in done.out
     assert (
-        f"KBROKER_BOOTSTRAP overrides {file}: asking {broker.bootstrap_servers}, not localhost:1\n"
+        f"KBROKER_BOOTSTRAP overrides {file}: connecting to {broker.bootstrap_servers}, not localhost:1\n"
         == done.err
     )

@@ -126,7 +126,7 @@ def test_a_tool_waits_for_a_broker_that_starts_later(line):
     with reserve_port() as reserved:
         port = reserved.getsockname()[1]
         with started(f"{line} -b 127.0.0.1:{port}") as process:
-            assert process.stderr.readline().startswith("Waiting up to 60 s: nobody listens")
+            assert process.stderr.readline().startswith("Waiting up to 60 s: nothing is listening")
             reserved.close()
             with Broker(port=port):
                 assert 0 == process.wait(LIMIT_S)
@@ -140,7 +140,7 @@ def test_health_checks_fail_without_a_broker(tool, nobody, tmp_path):
         "kafka-broker-api-versions: nobody"
     )
     assert (
-        "kafka-topics: nobody listens"
+        "kafka-topics: nothing is listening"
         in tool(f"kafka-topics --list -b {nobody} --command-config {config}", code=1).err
     )
 

@@ -100,7 +100,7 @@ def test_bootstrap_servers_of_two_clusters_change_neither(cli, broker, topic, or
 
         done = cli("topic", "delete", topic, "-b", ",".join(servers), code=1)
 
-        assert "the bootstrap servers name two clusters" in done.err
+        assert "the bootstrap servers belong to two clusters" in done.err
         assert (True, True) == (topic in broker.topics(), topic in other.topics())
 
 
@@ -197,7 +197,7 @@ async def test_a_new_cluster_at_the_address_is_followed_only_if_it_may_succeed(
                 with (
                     contextlib.nullcontext()
                     if follows
-                    else pytest.raises(ClientError, match="is now of another")
+                    else pytest.raises(ClientError, match="but now belongs to another")
                 ):
                     await admin.create_topic(client, "new", partitions=1, replicas=1, configs={})
 
@@ -253,6 +253,6 @@ def test_a_registry_writes_no_schema_into_an_unrelated_cluster_at_its_address():
             registry = stack.enter_context(RegistryProcess(first.bootstrap_servers))
             registry.api.register("orders-value", record("id"))
         with Broker(port=port) as second:
-            eventually(registry.log, such_that=lambda log: "is now of another cluster" in log)
+            eventually(registry.log, such_that=lambda log: "but now belongs to another cluster" in log)
 
             assert [] == second.topics()

@@ -39,7 +39,7 @@ def test_a_network_is_allowed_denied_and_removed_in_any_spelling(cli):
     cli("acl", "allow", "*", "all", "-t", "t", "--host", "127.0.0.0/255.0.0.0", "--host", "2001:DB8:0::/32")
     cli("produce", "t", stdin=b"a\n")
     cli("acl", "deny", "*", "produce", "-t", "t", "--host", "127.0.0.0/31")
-    assert "you may not" in cli("produce", "t", stdin=b"b\n", code=1).err
+    assert "you are not authorized" in cli("produce", "t", stdin=b"b\n", code=1).err
 
     listed = cli("acl", "list")
     assert (["127.0.0.0/31", "127.0.0.0/8", "2001:db8::/32"], "") == (

@@ -206,9 +206,9 @@ def test_a_topic_that_cannot_be_created_by_itself(cli):
     with Broker({"default.replication.factor": "3"}) as small:
         failed = cli("produce", "new", "-b", servers := small.bootstrap_servers, stdin=b"x\n", code=1)
 
-    assert "its default.replication.factor is more than there are brokers" in failed.err
+    assert "its default.replication.factor exceeds the number of brokers" in failed.err
     assert (
-        f"kbroker topic create new --replication-factor 1 -b {servers} (INVALID_REPLICATION_FACTOR)"
+        f"kbroker topic create new --replication-factor 1 -b {servers}` (INVALID_REPLICATION_FACTOR)"
         in failed.err
     )
 
@@ -218,7 +218,7 @@ def test_an_invalid_topic_name_is_refused(cli, verb):
     failed = cli(verb, "b/d", stdin=b"x\n", code=1)
 
     assert failed.err.startswith(
-        "Error: 'b/d' cannot be the name of a topic: that has letters of ASCII, digits, "
+        "Error: 'b/d' is not a valid topic name. Use up to 249 ASCII letters, digits, "
     )
 
 
@@ -229,12 +229,13 @@ def test_an_invalid_topic_name_is_refused(cli, verb):
         (
             ["-p", "3"],
             b"x\n",
-            "line 1 cannot be sent: topic {} has no partition 3: it has 3; kbroker topic alter {} ",
+            "line 1 cannot be sent: topic {} has no partition 3 (its partition count is 3). "
+            "To add partitions, run `kbroker topic alter {} ",
         ),
         (
             [],
             b"x" * 2_000_000,
-            "; kbroker topic alter {} --config max.message.bytes=N lets larger ones in (MESSAGE_TOO_LARGE)",
+            ". To allow larger batches, run `kbroker topic alter {} --config max.message.bytes=N` (MESSAGE_TOO_LARGE)",
         ),
     ],
 )
@@ -312,7 +313,10 @@ def test_one_partition_of_many(cli, ten):
 
 
 def test_an_invalid_position_is_a_usage_error(cli, topic):
-    assert "'tomorrow' is none of" in cli("consume", topic, "--from", "tomorrow", code=2).err
+    assert (
+        "'tomorrow' is not a valid position. Expected"
+        in cli("consume", topic, "--from", "tomorrow", code=2).err
+    )
 
 
 def test_a_topic_that_is_not_there(cli):

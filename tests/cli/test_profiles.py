@@ -113,7 +113,7 @@ def test_deleting_the_current_profile_says_which_cluster_is_asked_next(cli):
     cli("profile", "create", "other", "-b", "other:9092")
 
     assert "" == cli("profile", "delete", "other").err
-    assert "subcommands ask localhost:9092" in cli("profile", "delete", "prod").err
+    assert "subcommands connect to localhost:9092" in cli("profile", "delete", "prod").err
 
 
 def test_a_fix_that_names_flags_says_how_a_profile_takes_them(cli, servers):
@@ -140,12 +140,12 @@ def test_a_file_that_others_can_read_is_reported(cli, folder, servers):
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        (["../up", "-b", "a:1"], "cannot be the name of a profile"),
-        (["new"], "a profile needs its brokers"),
+        (["../up", "-b", "a:1"], "is not a valid profile name. Use"),
+        (["new"], "a profile needs bootstrap servers. Pass"),
         (["new", "-b", "a:b"], "is not in the format HOST:PORT"),
         (["new", "-b", "a:1", "--ca", "none.pem"], "none.pem"),
         (["new", "-b", "a:1", "--schema-registry", "ftp://a"], "is not of the form"),
-        (["old", "-b", "a:1"], "add --replace"),
+        (["old", "-b", "a:1"], "Add --replace"),
     ],
 )
 def test_a_profile_that_could_not_work_is_not_created(cli, folder, words, why):
@@ -167,7 +167,7 @@ def test_each_released_way_to_name_a_cluster_wins_over_the_current_profile(
     assert "" == cli("topic", "list", "-b", servers).err
     assert "" == cli("topic", "list", "--command-config", tmp_path / "client.properties").err
     monkeypatch.setenv("KBROKER_BOOTSTRAP", servers)
-    assert f"KBROKER_BOOTSTRAP overrides profile dead: asking {servers}\n" == cli("topic", "list").err
+    assert f"KBROKER_BOOTSTRAP overrides profile dead: connecting to {servers}\n" == cli("topic", "list").err
 
 
 def test_the_flag_wins_over_the_variables_and_the_variable_over_the_current_profile(
@@ -181,7 +181,7 @@ def test_the_flag_wins_over_the_variables_and_the_variable_over_the_current_prof
 
     monkeypatch.setenv("KBROKER_PROFILE", "dead")
     monkeypatch.setenv("KBROKER_BOOTSTRAP", nobody)
-    notice = f"--profile overrides KBROKER_BOOTSTRAP: asking {servers}, not {nobody}\n"
+    notice = f"--profile overrides KBROKER_BOOTSTRAP: connecting to {servers}, not {nobody}\n"
     assert notice == cli("topic", "list", "--profile", "test").err
 
 
@@ -191,13 +191,13 @@ def test_the_flag_wins_over_the_variables_and_the_variable_over_the_current_prof
 def test_a_profile_is_refused_beside_another_connection_option(cli, servers, words):
     cli("profile", "create", "test", "-b", servers)
 
-    assert f"leave out {words[0]}" in cli("topic", "list", "--profile", "test", *words, code=2).err
+    assert f"Remove either {words[0]}" in cli("topic", "list", "--profile", "test", *words, code=2).err
 
 
 def test_a_login_flag_is_refused_beside_the_current_profile(cli, servers):
     cli("profile", "create", "test", "-b", servers, "--use")
 
-    assert "name the cluster with -b" in cli("topic", "list", "--sasl-user", "bob", code=2).err
+    assert "specify the cluster with -b" in cli("topic", "list", "--sasl-user", "bob", code=2).err
 
 
 def test_a_missing_or_emptied_profile_does_not_mean_localhost(cli, folder, nobody):
@@ -206,7 +206,7 @@ def test_a_missing_or_emptied_profile_does_not_mean_localhost(cli, folder, nobod
     assert "--profile is empty" in cli("topic", "list", "--profile", "", code=2).err
 
     (folder / "prod.properties").write_text("client.id=me\n")
-    assert "names no cluster" in cli("topic", "list", code=1).err
+    assert "does not specify a cluster" in cli("topic", "list", code=1).err
 
     (folder / "prod.properties").unlink()
     assert "no profile prod, which is the current one" in cli("topic", "list", code=1).err
@@ -444,7 +444,7 @@ def test_a_connection_without_a_login_names_the_profile_of_its_address(cli, monk
         address = "-b", secured.bootstrap_servers
         cli("profile", "create", "shop", *address, "--sasl-user", "ann")
 
-        assert cli("topic", "list", *address, code=1).err.endswith("connect with --profile shop\n")
+        assert cli("topic", "list", *address, code=1).err.endswith(". Connect with --profile shop\n")
 
 
 def test_a_result_names_only_the_first_address_of_a_profile(cli, folder):

@@ -73,7 +73,7 @@ def test_an_unattended_job_proceeds_but_a_piped_answer_is_refused(
 
     shown = in_shell((tmp_path / parent, *PROMPT[1:]), line, ci)
 
-    assert (("0", False) if is_deleted else ("1", True)) == (shown.split()[-1], "give --yes" in shown)
+    assert (("0", False) if is_deleted else ("1", True)) == (shown.split()[-1], "Pass --yes" in shown)
     assert is_deleted == (topic not in broker.topics())
 
 
@@ -103,4 +103,4 @@ def test_only_a_plan_that_is_hard_to_undo_needs_the_flag_at_a_prompt(
 
     assert "needs --yes" in typed("{}", "apply", "--prune", code=1)
     assert "needs --yes" in typed("{retention.ms: 1h}", "apply", "--allow-delete", code=1)
-    assert "give --yes" in typed("{retention.ms: 1h}", "import", "--alter-existing", code=1)
+    assert "Pass --yes" in typed("{retention.ms: 1h}", "import", "--alter-existing", code=1)

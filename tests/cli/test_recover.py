@@ -147,7 +147,7 @@ def test_a_voter_that_hangs_is_not_taken_for_gone(killed_cluster, survivor, monk
         result = recover(survivor, "--yes")
 
     assert 1 == result.exit_code
-    assert f"broker 0: {killed_cluster[0].bootstrap_servers} did not answer" in result.stderr
+    assert f"broker 0: {killed_cluster[0].bootstrap_servers} did not respond" in result.stderr
 
 
 def test_another_cluster_at_a_voters_address_does_not_count(killed_cluster, survivor):
@@ -188,7 +188,7 @@ def test_recover_asks_if_it_can_and_else_names_yes(survivor, monkeypatch, caller
     result = recover(survivor, "--force")
 
     refuses = caller in (Caller.TYPED_WITH_PIPE, Caller.SCRIPT)
-    assert (1, refuses, refuses) == (result.exit_code, "give --yes" in result.output, not asked)
+    assert (1, refuses, refuses) == (result.exit_code, "Pass --yes" in result.output, not asked)
     assert before == files(survivor)
 
 

@@ -117,7 +117,7 @@ def test_letters_are_chosen_by_time_cause_or_record(queue, cli, resend):
 
     assert [b"old", b"exhausted", b"second"] == queue.values()[5:]
     assert {"original": 2, "sent-before": 2} == resend(queue, "--from", "30m")
-    assert "has no letter of" in cli("group", "resend", queue.name, "--record", "jobs:0:9", code=1).err
+    assert "has no dead letter from" in cli("group", "resend", queue.name, "--record", "jobs:0:9", code=1).err
 
 
 def test_the_copy_takes_the_place_of_a_deleted_original_with_a_notice(queue, cli, resend):
@@ -127,7 +127,7 @@ def test_the_copy_takes_the_place_of_a_deleted_original_with_a_notice(queue, cli
 
     done = cli("group", "resend", queue.name, "--execute")
 
-    assert f"{queue.name}:0:0: the original is gone, so the letter's copy" in done.err
+    assert f"{queue.name}:0:0: the original is gone, so the dead letter's copy" in done.err
     assert [(b"k", b"deleted", []), (b"k", b"kept", [("tenant", b"eu")])] == queue.contents()[0][1:]
 
 
@@ -177,7 +177,7 @@ def test_the_notice_of_a_copy_says_that_its_job_may_have_been_aborted(broker, qu
     fail_aborted(broker, queue)
     cli("topic", "delete-records", queue.name, "--before", 1)
 
-    assert "also if the job's transaction was aborted" in cli("group", "resend", queue.name).err
+    assert "is sent even if the job's transaction was aborted" in cli("group", "resend", queue.name).err
 
 
 def test_a_job_that_its_topic_refuses_holds_up_no_other_and_is_sent_once_it_fits(queue, cli, resend):
@@ -399,7 +399,7 @@ def test_an_interrupted_run_says_what_it_has_sent(queue, cli, resend, monkeypatc
     finally:
         signal.signal(signal.SIGINT, before)
 
-    assert "without the job's headers" in done.err
+    assert "is sent instead. The copy does not have the job's headers" in done.err
     assert "sent 2 jobs before stopping. Run the same command again to send the rest" in done.err
     assert {"original": 1, "sent-before": 2} == resend(queue, "--execute")
 
@@ -443,7 +443,9 @@ def test_a_topic_of_receipts_with_retention_is_refused_until_it_is_compacted(bro
     queue.fail(b"a")
     broker.produce(broker.create_topic(f"_resent.{queue.name}"), "no receipt", key="junk")
 
-    advice = cli("group", "resend", queue.name, "--execute", code=1).err.split("run kbroker ")[1]
+    advice = (
+        cli("group", "resend", queue.name, "--execute", code=1).err.split("Run `kbroker ")[1].split("`")[0]
+    )
     cli(*advice.split())
 
     assert {"original": 1} == resend(queue, "--execute")
@@ -532,6 +534,6 @@ def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, mon
         fail_run(queue, 5, "-b", broker.bootstrap_servers)
         monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
         preview = [word for word in command if word != "--execute"]
-        assert "needs DESCRIBE_CONFIGS" in cli(*preview, code=1).err
+        assert "requires DESCRIBE_CONFIGS" in cli(*preview, code=1).err
         set_acls(queue.producer, *(acl for acl, _ in rights), allow("DESCRIBE_CONFIGS", "GROUP", "jobs"))
         assert [["jobs", "sent-before", "2", "-"]] == cli(*preview).rows

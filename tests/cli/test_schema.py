@@ -98,11 +98,15 @@ def test_a_reference_is_pinned_to_its_latest_version_and_encodes_with_the_schema
     ("text", "code", "words"),
     [
         ('{"type": "string"}', 2, "could be Avro or JSON Schema. Pass --type"),
-        ('{"type": "object"\n// why\n}', 1, "is not JSON at line 2, column 1: JSON does not allow comments"),
+        (
+            '{"type": "object"\n// why\n}',
+            1,
+            "is not valid JSON at line 2, column 1: JSON does not allow comments",
+        ),
         ('{"type": "int",\n}', 1, ": remove the comma"),  # its place depends on Python's version
         ('// mine\n{"type": "object"}', 1, "JSON does not allow comments"),
         ("{“type”: “int”}", 1, "straight double quotes"),
-        ('{"schema": "\\"int\\""}', 1, "`jq -r .schema` prints the schema in it"),
+        ('{"schema": "\\"int\\""}', 1, "Extract the schema with `jq -r .schema`"),
         ('{"type": "record"}', 1, "Invalid schema"),
         (" \n", 1, "is empty"),
     ],
@@ -113,10 +117,14 @@ def test_a_file_that_is_no_schema_is_refused_with_its_cause(cli, file, text, cod
 
 def test_a_missing_schema_or_registry_is_named_with_the_fix(cli, nobody):
     assert (
-        "there is no subject 'nothing': `kbroker schema list`" in cli("schema", "show", "nothing", code=1).err
+        "there is no subject 'nothing'. To list the subjects, run `kbroker schema list`"
+        in cli("schema", "show", "nothing", code=1).err
     )
     assert "has no schema 999999" in cli("schema", "show", "999999", code=1).err
-    assert "(Connection refused); start it" in cli("schema", "list", "--schema-registry", nobody, code=1).err
+    assert (
+        "(Connection refused). Start the registry"
+        in cli("schema", "list", "--schema-registry", nobody, code=1).err
+    )
 
 
 def test_only_a_cluster_on_this_machine_goes_with_the_usual_address(monkeypatch):
@@ -240,7 +248,7 @@ def test_produce_names_the_line_and_the_field_that_do_not_fit(cli, app, broker, 
     wrong = cli("produce", topic, *schema, stdin=b'\n{"count": "2"}\n', code=1).err
 
     assert (
-        f"line 2 has a value that does not fit the schema {topic}-value: count: '2' is not of type" in wrong
+        f"line 2 has a value that does not match the schema {topic}-value: count: '2' is not of type" in wrong
     )
     assert "Pass --key-schema" in cli("produce", topic, "-i", "json", *schema, stdin=decoded, code=1).err
     assert "Add --value-schema" in cli("produce", topic, "--schema-registry", "a", code=2).err
@@ -294,7 +302,7 @@ def test_a_key_that_does_not_fit_its_plain_format_is_refused_with_its_line(cli, 
     for key in (b"2147483648", b"1,004", b"1_0", b"\xff"):
         refused = cli("produce", topic, "-K", ":", "--key-as", "int32", stdin=b"\n%s:a\n" % key, code=1).err
         assert (
-            "line 2 has a key that does not fit the format int32: write a whole number from -2147483648"
+            "line 2 has a key that does not match the format int32: expected a whole number from -2147483648"
             in refused
         )
     assert "int32" in cli("produce", topic, "-k", "1", "--key-as", "int", code=2).err
@@ -306,7 +314,8 @@ def test_a_wrong_address_of_the_registry_or_of_the_brokers_is_named_with_the_fix
     for command in (("list",), ("show", "1"), ("check", "a", file('"int"'))):
         assert f"{registry.url}, without the path?" in cli("schema", *command, *with_path, code=1).err
     assert (
-        "give a broker's port" in cli("topic", "list", "-b", registry.url.removeprefix("http://"), code=1).err
+        ". Specify a broker's port"
+        in cli("topic", "list", "-b", registry.url.removeprefix("http://"), code=1).err
     )
 
 

@@ -58,7 +58,7 @@ def test_status_names_the_command_that_ends_a_wait_for_the_bucket(cli, tmp_path,
         assert "typo" in cli("cluster", "reuse-offsets", "typo", code=1).err
         with monkeypatch.context() as typed:
             typed.setattr(questions, "find_caller", lambda: questions.Caller.TYPED_WITH_PIPE)
-            assert "give --yes" in cli("cluster", "reuse-offsets", "t", code=1).err
+            assert "Pass --yes" in cli("cluster", "reuse-offsets", "t", code=1).err
 
         ended = cli("cluster", "reuse-offsets", "t")
 

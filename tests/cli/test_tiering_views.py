@@ -112,8 +112,8 @@ def test_a_broker_with_a_tiered_topic_and_no_bucket_is_named_by_the_status_and_t
         monkeypatch.setenv("KBROKER_BOOTSTRAP", after.bootstrap_servers)
 
         assert [b"tiered"] == [each.value for each in after.records("events")]
-        assert "for lack of a kbroker.bucket.url" in status_of(cli)["tiering"]["problem"]
-        assert "for lack of a kbroker.bucket.url" in cli("doctor").out
+        assert "where kbroker.bucket.url is not set" in status_of(cli)["tiering"]["problem"]
+        assert "where kbroker.bucket.url is not set" in cli("doctor").out
 
 
 @pytest.mark.parametrize("controller", [0, 2])

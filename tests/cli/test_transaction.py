@@ -137,7 +137,7 @@ def test_a_hanging_transaction_is_found_and_aborted(cli: Cli, hanging: Broker) -
     [row] = cli("transaction", "find-hanging", *there).rows
     [found] = cli("transaction", "find-hanging", "-o", "json", *there).json
     assert ["orders", "0", "1", str(STRAY), "0", "-", "hanging"] == [*row[:5], *row[6:]]
-    assert "open ones begin at 1" in cli(*in_partition("orders", 2), *there, code=1).err
+    assert "open transactions begin at 1" in cli(*in_partition("orders", 2), *there, code=1).err
 
     assert found == cli(*in_partition("orders", 1), "-o", "json", *there).json
 

@@ -81,7 +81,7 @@ def test_a_user_is_created_listed_given_a_new_password_and_deleted(cli, user, lo
     assert [["SCRAM-SHA-256", "8192"], ["SCRAM-SHA-512", "8192"]] == listed
 
     cli("user", "delete", "ann", *ADMIN)
-    assert "refuses the login" in log_in("sasl.username=ann", "sasl.password=second", code=1).err
+    assert "rejected the login" in log_in("sasl.username=ann", "sasl.password=second", code=1).err
     assert "there is no user 'ann'" in cli("user", "delete", "ann", *ADMIN, code=1).err
 
 
@@ -119,7 +119,7 @@ def test_a_name_with_an_accent_is_refused_in_an_ascii_locale(process, environmen
 
     _, said = process("user", "delete", "zoë", *ADMIN).communicate(timeout=LIMIT_S)
 
-    assert said.endswith(b"set PYTHONUTF8=1\n")
+    assert said.endswith(b". Set PYTHONUTF8=1\n")
 
 
 def test_a_password_file_may_be_a_pipe(cli, monkeypatch):
@@ -137,7 +137,7 @@ def test_a_password_file_may_be_a_pipe(cli, monkeypatch):
     "password, why",
     [
         (b"\n", "empty"),
-        (b"a\nb", "several lines"),
+        (b"a\nb", "contains a line break"),
         (b"a \n", "space"),
         (b"\xfc", "UTF-8"),
         (b"a" * 5000, "longer"),
@@ -175,7 +175,7 @@ def test_a_token_comes_from_the_identity_provider(log_in, provider):
 
 
 def test_a_verb_without_credentials_is_told_the_mechanisms(cli):
-    assert "wants a SASL login (PLAIN, SCRAM-SHA-512, OAUTHBEARER)" in cli("topic", "list", code=1).err
+    assert "requires a SASL login (PLAIN, SCRAM-SHA-512, OAUTHBEARER)" in cli("topic", "list", code=1).err
 
 
 def test_a_mechanism_that_is_not_enabled_is_told_the_others(cli):
@@ -186,13 +186,13 @@ def test_a_mechanism_that_is_not_enabled_is_told_the_others(cli):
 
 def test_a_login_on_a_listener_without_sasl_says_so(cli):
     with Broker() as plain:
-        assert "has no SASL" in cli("topic", "list", *ADMIN, "-b", plain.bootstrap_servers, code=1).err
+        assert "does not use SASL" in cli("topic", "list", *ADMIN, "-b", plain.bootstrap_servers, code=1).err
 
 
 def test_the_doctor_checks_the_login(cli):
     assert "accepted by SCRAM-SHA-512, without TLS" in cli("doctor", *ADMIN).out
-    assert "check the user and the password" in cli("doctor", "--sasl-user", "nobody", code=1).out
-    assert "give --sasl-user" in cli("doctor", code=1).out
+    assert "check the username and password" in cli("doctor", "--sasl-user", "nobody", code=1).out
+    assert "pass --sasl-user" in cli("doctor", code=1).out
 
 
 def test_kafka_configs_sets_describes_and_deletes_a_credential(broker, capsys, log_in):

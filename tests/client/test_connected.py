@@ -63,7 +63,7 @@ def test_a_client_that_a_quota_mostly_pauses_gets_no_proposal_from_the_time_betw
     paused = client(producer_byte_rate=4000, throttled_share=0.9)
 
     for row in rows_of({0: [paused, client(address="b", producer_byte_rate=100)]}):
-        assert ([], True) == (arguments(row), "already holds" in row["quota_note"])
+        assert ([], True) == (arguments(row), "already throttled" in row["quota_note"])
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,10 @@ def test_a_client_that_a_quota_mostly_pauses_gets_no_proposal_from_the_time_betw
 def test_half_of_almost_no_load_is_not_proposed(usage, is_light):
     [row] = rows_of({0: [client(**usage)]})
 
-    assert (is_light, is_light) == (row["quota"] is None, "almost no load" in (row["quota_note"] or ""))
+    assert (is_light, is_light) == (
+        row["quota"] is None,
+        "almost idle, so a quota of half its current load" in (row["quota_note"] or ""),
+    )
 
 
 @pytest.mark.parametrize("user", [{"is_user_shortened": True}, {"user": "*"}, {"user": "User:ann"}])

@@ -53,7 +53,7 @@ async def test_deleted_records_are_skipped_and_reported(cluster, broker):
 async def test_an_offset_that_is_not_there_yet_is_an_error(cluster, broker):
     topic = broker.create_topic("short")
 
-    with pytest.raises(ClientError, match="short-0 has no offset 5 yet"):
+    with pytest.raises(ClientError, match="short-0 has not reached offset 5 yet"):
         async with contextlib.aclosing(Consumer(cluster, {(topic, 0): 5}).read()) as chunks:
             await anext(chunks)
 

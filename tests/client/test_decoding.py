@@ -105,7 +105,7 @@ def test_eight_bytes_that_may_be_a_time_or_a_frame_name_both_and_are_a_time_in_a
     "value, value_as, reason",
     [
         (gzip.compress(bytes(UNPACKED_BYTES_MAX + 1), 1, mtime=0), "auto", "more than 4 MiB"),
-        (gzip.compress(b"cut off", mtime=0)[:-3], "auto", "cut off"),
+        (gzip.compress(b"cut off", mtime=0)[:-3], "auto", "truncated"),
         (b"\x81\xa1a" * 200_000 + b"\1", "auto", "nested too deeply"),
         (b"[" * 500_000 + b"]" * 500_000, "json", "nested too deeply"),
         (b"\x81\xa1a\xdd\xff\xff\xff\xff", "auto", "not MessagePack"),

@@ -120,7 +120,7 @@ EXPECTED = {
     consume: ("[0, 1]", "wanted=0, found=1", "waiting for offset 0 of slow-0"),
     browse: ("[0, 1]", "[1]", "offset 0 of slow-0 is tiered, and has not arrived"),
     sample_keys: ("[]", "[1]", "[]"),
-    mirror: ("THROTTLING_QUOTA_EXCEEDED", "Outcome.OUT_OF_RANGE", "slow-0 gives no records at offset 0"),
+    mirror: ("THROTTLING_QUOTA_EXCEEDED", "Outcome.OUT_OF_RANGE", "slow-0 returned no records at offset 0"),
     registry: ("[]", "the topic deleted cannot be read: the partition has no record", "[]"),
     restore: ("True", "False", "slow may be restored already"),
     external_broker: ("[0, 1]", "[1]", "offset 0 of slow-0 has not arrived"),

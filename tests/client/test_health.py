@@ -31,7 +31,7 @@ def health(replicas, isr, *, least=MAJORITY, down=(), voters=(0, 1, 2), are_brok
          "acks=all needs 3 in sync: broker 2 is not in sync", "failed"),
         (health([0, 1], [0, 1], silent={1}), "refuses-writes", "acks=all needs 2 in sync: broker 1 is silent", "failed"),
         (health([0, 1], [0, 1], silent={0}), "offline",
-         "its leader, broker 0, does not respond: other clients may still reach it", "failed"),
+         "its leader, broker 0, does not respond. Other clients may still reach it", "failed"),
         (health([3], [], down=[3]), "offline", "no leader: broker 3 is down", "failed"),
         (health([0], [0], least=ALL_THREE), "healthy", None, "ok"),
         (health([0], [0], refusals={("t", 0): Refusal(reason="full")}), "refuses-writes", "full", "failed"),
@@ -86,4 +86,4 @@ def test_doctor_warns_of_a_healthy_topic_that_can_lose_no_broker():
 def test_a_saturated_disk_names_its_waiting_leaders_in_one_list():
     [disk] = health([0], [0], saturations={0: Saturation(producers=2, leaders=[1, 2])}).saturated_disks
 
-    assert disk.reason.startswith("it holds back 2 producer connections and the records from leaders 1, 2: ")
+    assert disk.reason.startswith("it is delaying 2 producer connections and the records from leaders 1, 2. ")

@@ -95,7 +95,7 @@ def test_records_of_a_fixture_are_those_of_the_isolation_level(broker: Broker, o
         assert [value.encode() for value in ALL] == [each.value for each in asked.records(TOPIC)]
         assert [0, 2, 6] == [each.offset for each in asked.records(TOPIC, isolation="read_committed")]
         with pytest.raises(
-            ValueError, match="isolation is read_uncommitted or read_committed, not 'committed'"
+            ValueError, match="isolation must be read_uncommitted or read_committed, not 'committed'"
         ):
             asked.records(TOPIC, isolation="committed")
 

@@ -104,7 +104,7 @@ def test_a_time_without_a_zone_is_local_time(in_berlin, text, expected):
     ],
 )
 def test_an_invalid_position_is_refused(text):
-    with pytest.raises(ValueError, match="is none of beginning, end, an OFFSET"):
+    with pytest.raises(ValueError, match=r"is not a valid position\. Expected beginning, end, an OFFSET"):
         parse(text, NOW)
 
 

@@ -169,16 +169,16 @@ async def test_the_next_address_is_asked_when_one_is_down_and_a_closed_connectio
 @pytest.mark.parametrize(
     ("response", "words"),
     [
-        (None, "closes the connection; check its port, and whether it needs https://"),
-        (b"\x15\x03\x03\x00\x02\x02\x50", "does not answer in HTTP"),
-        (answer("<html>", 404), r"does not answer as a schema registry \(HTTP status 404\)"),
+        (None, "closed the connection. Check its port, and whether it needs https://"),
+        (b"\x15\x03\x03\x00\x02\x02\x50", "did not send an HTTP response"),
+        (answer("<html>", 404), r"does not respond like a schema registry \(HTTP status 404\)"),
         (answer("", 302, "Location: /elsewhere\r\n"), "HTTP status 302"),
         (
             answer({"error_code": 50001, "message": "No leader."}, 500),
             r"has failed: No leader \(error 50001\)",
         ),
-        (answer("", 401), r"needs a login; give USER:PASSWORD in \$KBROKER_SCHEMA_REGISTRY_LOGIN"),
-        pytest.param(answer(["x" * (2 << 20)]), "answers with more than 1 MiB", id="large"),
+        (answer("", 401), r"needs a login. Set USER:PASSWORD in \$KBROKER_SCHEMA_REGISTRY_LOGIN"),
+        pytest.param(answer(["x" * (2 << 20)]), "sent a response larger than 1 MiB", id="large"),
     ],
 )
 async def test_a_server_that_is_no_working_registry_is_named_with_the_fix(
@@ -200,7 +200,7 @@ async def test_tls_needs_the_registrys_authority_and_carries_the_login(serve):
     server = await serve(lambda head: answer([]), tls)
     trust = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": authority.cert_pem.bytes().decode()}
 
-    with pytest.raises(RegistryDown, match="leads to no authority that is trusted here"):
+    with pytest.raises(RegistryDown, match="does not chain to a trusted CA"):
         await Registry(settings_of(server.url)).subjects()
     own = {f"schema.registry.{name}": value for name, value in trust.items()}
     for settings in (settings_of(server.url, "ann:pw", trust), settings_of(server.url, "ann:pw", **own)):
@@ -242,7 +242,11 @@ async def test_a_slow_registry_gives_hex_with_the_reason_and_its_answer_serves_t
         server.gate.set()
         second = await value_of(catalog, framed(7))
 
-    assert (Form.HEX, ("schema 7",), True) == (first.form, first.steps, "is slow to answer" in first.reason)
+    assert (Form.HEX, ("schema 7",), True) == (
+        first.form,
+        first.steps,
+        "is slow to respond. Try" in first.reason,
+    )
     assert (b"42", ("schema 7", "avro"), 1) == (second.data, second.steps, len(server.heads))
 
 
@@ -254,7 +258,7 @@ async def test_a_hung_registry_is_waited_for_once_and_is_an_error_where_no_recor
     monkeypatch.setattr(registry_module, "READ_SECONDS", 0.05)
     monkeypatch.setattr(catalog_module, "FAILURE_SECONDS", LIMIT_S)
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
-        assert "did not answer within 0.05 s" in (await value_of(catalog, framed(1))).reason
+        assert "did not respond within 0.05 s" in (await value_of(catalog, framed(1))).reason
 
         assert isinstance(catalog.kept(2), RegistryDown)
         with pytest.raises(RegistryDown):

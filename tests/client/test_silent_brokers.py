@@ -68,7 +68,7 @@ async def test_an_impatient_cluster_names_a_silent_broker_that_it_needs_and_trie
 
         for _ in range(2):
             with pytest.raises(
-                GivenUp, match=f"broker 7 at {cluster.brokers[7]} did not answer within 0.3 s"
+                GivenUp, match=f"broker 7 at {cluster.brokers[7]} did not respond within 0.3 s"
             ):
                 await cluster.retry(lambda: cluster.broker(7))
 

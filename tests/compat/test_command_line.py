@@ -255,8 +255,8 @@ def test_doctor_tells_tls_from_plain_text(kbroker: Callable[..., str], peer: Pee
     tls_to_plain = Endpoint(peer.plain.servers, peer.tls.ca)
 
     for to, said in (
-        (plain_to_tls, "speaks TLS, not plain text"),
-        (tls_to_plain, "speaks plain text, not TLS"),
+        (plain_to_tls, "uses TLS, not plaintext"),
+        (tls_to_plain, "uses plaintext, not TLS"),
     ):
         done = subprocess.run(
             command(to, "doctor"), capture_output=True, text=True, timeout=LIMIT_S, cwd=ROOT

@@ -92,7 +92,10 @@ def test_three_secured_brokers_are_copied_with_the_least_rights_while_their_lead
     run(old, "acl", "allow", "mirror", "describe", "--group", "*")
     run(old, "acl", "allow", "mirror", "read", "--topic", "t")
     eventually(
-        lambda: "the source: the mirror's user lacks DESCRIBE_CONFIGS" in mirror("status", code=None).stdout
+        lambda: (
+            "the source: the mirror's user does not have DESCRIBE_CONFIGS"
+            in mirror("status", code=None).stdout
+        )
     )
     run(old, "acl", "allow", "mirror", "describe-configs", "--topic", "t")
     producer = transactional(old, "writer")

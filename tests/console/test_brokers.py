@@ -82,7 +82,7 @@ def test_the_overview_names_a_saturated_disk(monkeypatch):
 
         text = Visitor.with_link(running.link).get("/").text
 
-        assert re.search(r"The disk of broker \d+ is saturated. It holds back 2 producer connections", text)
+        assert re.search(r"The disk of broker \d+ is saturated. It is delaying 2 producer connections", text)
 
 
 def test_the_overview_names_a_rack_that_the_cluster_cannot_lose():

@@ -84,7 +84,7 @@ def test_the_preview_of_a_former_dead_letter_topic_sends_no_letter_of_the_new_on
     change_letter_topic(queue)
     queue.fail(b"unseen")
 
-    assert "preview its letters first" in visitor.post(path, **form, confirmed=1).text
+    assert ". Preview its dead letters first" in visitor.post(path, **form, confirmed=1).text
     assert [b"previewed", b"unseen"] == queue.values()
 
 
@@ -137,7 +137,7 @@ def test_editing_a_letter_proposes_the_topic_of_its_job_and_none_without_a_copy(
     copy, empty = (visitor.get(f"/topics/{queue.letters}/records/0/{offset}/edit") for offset in (0, 1))
 
     assert (queue.name, "") == (topic_in(copy), topic_in(empty))
-    assert "without the job's headers" in copy.text
+    assert "is sent instead. The copy does not have the job's headers" in copy.text
     assert "has no copy of the job" in empty.text
     assert queue.name == topic_in(visitor.get(f"/topics/{queue.name}/records/0/0/edit"))
     assert "Produce a record" in visitor.get(f"/topics/{queue.letters}/produce").text
@@ -159,7 +159,7 @@ def test_wrong_fields_and_a_form_without_a_preview_get_a_sentence(visitor, queue
 
     assert "is not a valid time" in visitor.get(path, until="soon").text
     assert "no cause" in visitor.get(path, cause="boredom").text
-    assert "names no record" in visitor.get(path, record="17").text
+    assert "does not identify a record" in visitor.get(path, record="17").text
     assert "Press Preview first" in visitor.submit(path, confirmed=1).text
     assert [b"a"] == queue.values()
 

@@ -79,7 +79,7 @@ def test_every_page_ends_after_short_waits_for_a_frozen_leader_and_coordinator(i
 
     assert {200, 303, 404, 503} >= {page.status for page in pages.values()}
     if not is_controller:  # a new controller may move the group
-        assert GROUP_PATHS <= failed_with("did not answer within", pages)
+        assert GROUP_PATHS <= failed_with("did not respond within", pages)
 
 
 def test_the_limit_of_a_page_ends_the_wait_for_a_broker_that_answers_only_metadata():

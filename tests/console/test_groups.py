@@ -137,7 +137,7 @@ def test_the_command_of_a_preview_does_what_it_shows(visitor, topic, send, stand
     "fields, words",
     [
         ({"to": "end", "by": "1"}, "not both"),
-        ({"to": "soon"}, "'soon' is none of"),
+        ({"to": "soon"}, "'soon' is not a valid position. Expected"),
         ({"by": "1.5"}, "by must be a whole number"),
         ({"to": "end", "partition": "0"}, "requires a topic"),
         ({"to": "end", "topic": "missing"}, "There is no topic 'missing'"),
@@ -220,7 +220,7 @@ def test_a_share_group_shows_its_members_and_is_reset_to_a_start_offset(broker, 
     with Queue(Endpoint(broker.bootstrap_servers), "queue") as queue:
         queue.produce(5)
         workers = [queue.worker(), queue.worker()]
-        assert "stop what reads with it" in visitor.get("/groups/queue/reset", to=2, topic="queue").text
+        assert ". Stop its consumers" in visitor.get("/groups/queue/reset", to=2, topic="queue").text
         shown = visitor.get("/groups/queue").text
         for worker in workers:
             assert worker.id in shown

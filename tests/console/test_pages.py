@@ -241,11 +241,11 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
         ("/topics/missing", 404, "There is no topic 'missing'"),
         ("/topics/missing/produce", 404, "There is no topic 'missing'"),
         ("/topics/missing/download", 404, "There is no topic 'missing'"),
-        ("/topics/a%20%FF", 400, "cannot be the name of a topic"),
+        ("/topics/a%20%FF", 400, "is not a valid topic name. Use up to 249 ASCII"),
         ("/nothing", 404, "no page at this address"),
         ("/topics?page=x", 400, "page must be a whole number"),
         ("/topics/{}?partition=1", 400, "from 0 to 0"),
-        ("/topics/{}?from=soon", 400, "'soon' is none of"),
+        ("/topics/{}?from=soon", 400, "'soon' is not a valid position. Expected"),
         ("/topics/{}?from=@99999999999999999999.1", 200, "No records"),
         ("/topics/{}?from=9999999999999999999", 200, "No records"),
         ("/topics/{}?after=9999999999999999999", 200, "No records"),
@@ -303,7 +303,7 @@ def test_pages_say_that_the_broker_is_dead_and_work_again_when_it_is_back():
         dead = visitor.get("/topics")
         broker.start()
 
-        assert (503, True) == (dead.status, "Nobody listens at" in dead.text)
+        assert (503, True) == (dead.status, "Nothing is listening at" in dead.text)
         assert 200 == visitor.get("/topics").status
 
 

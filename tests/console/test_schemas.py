@@ -263,5 +263,8 @@ async def test_a_console_that_is_given_as_the_registry_is_told_from_one(with_reg
         ClientSettings(()), urlsplit(with_registry.link).netloc, by="--schema-registry"
     )
 
-    with closing(Registry(settings)) as client, pytest.raises(RegistryDown, match="as a console does"):
+    with (
+        closing(Registry(settings)) as client,
+        pytest.raises(RegistryDown, match="so it may be a console"),
+    ):
         await client.subjects()

@@ -499,7 +499,9 @@ class Run:
             topics = ",".join(application.topics)
             result = self.mirrors("promote", "--topic", topics, *choice, *KEEP_OTHERS, code=None)
             self.note(f"promote {' '.join(choice)}: {result.output}")
-            if deleted := re.findall(r"the topic (\S+) \(promoted\): the source has", result.stderr):
+            if deleted := re.findall(
+                r"the topic (\S+) \(promoted\): (?:the source has|it was recreated)", result.stderr
+            ):
                 for name in deleted:
                     self.new.delete_topic(name)
                 is_output_deleted |= application.output in deleted

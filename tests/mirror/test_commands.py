@@ -114,7 +114,7 @@ def test_a_cut_over_names_all_that_still_uses_the_source_and_opens_nothing(old, 
         await asyncio.to_thread(old.produce, "written", "a")
 
     monkeypatch.setattr(following.Mirror, "sleep", write_meanwhile)
-    assert "the topic written is still written" in mirror("promote", "-t", "written", code=1).stderr
+    assert "the topic written is still being written" in mirror("promote", "-t", "written", code=1).stderr
     assert "no topic that matches 'typo'" in mirror("promote", "-t", "t", "-t", "typo", code=1).stderr
     assert {"following"} == set(states(mirror).values())
 
@@ -197,7 +197,9 @@ def test_a_copy_of_the_last_hour_opens_only_its_own_topics(old, new, mirror):
         values(new, each) for each in ("t", "idle", "table", "taken")
     ]
     assert [4, 1, 1] == [new.produce(each, "new")[0].offset for each in ("t", "idle", "taken")]
-    assert "t is an earlier copy: delete it" in mirror("copy", "--topic", "t", code=1).stderr
+    assert (
+        "t is an earlier copy. To copy it again, delete it" in mirror("copy", "--topic", "t", code=1).stderr
+    )
 
 
 def test_a_long_one_time_copy_opens_a_topic_that_it_has_finished_early(old, new, mirror, monkeypatch):
@@ -297,11 +299,11 @@ def test_a_wrong_address_is_refused_with_the_side_that_has_it(old, new, tmp_path
     nobody = SimpleNamespace(bootstrap_servers=f"127.0.0.1:{free_ports(1)[0]}")
     (tmp_path / "old.properties").write_text("client.id=a\n")
 
-    assert "the source: nobody listens" in refusal(nobody.bootstrap_servers)
-    assert "the target: nobody listens" in refusal(old.bootstrap_servers, nobody)
+    assert "the source: nothing is listening" in refusal(nobody.bootstrap_servers)
+    assert "the target: nothing is listening" in refusal(old.bootstrap_servers, nobody)
     assert "the same cluster" in refusal(new.bootstrap_servers)
-    assert "names no cluster" in refusal(tmp_path / "old.properties")
-    assert all("neither a file nor HOST:PORT" in refusal(each) for each in ("", tmp_path / "missing"))
+    assert "does not specify a cluster" in refusal(tmp_path / "old.properties")
+    assert all("not a file, a HOST:PORT" in refusal(each) for each in ("", tmp_path / "missing"))
 
 
 def test_the_manuals_rights_suffice_and_each_missing_one_is_named_with_its_side(tmp_path, monkeypatch):
@@ -327,16 +329,14 @@ def test_the_manuals_rights_suffice_and_each_missing_one_is_named_with_its_side(
         run(old, "consume", "t", "--group", "g", "--stop-at-end", "--sasl-user", "admin")
         login = f"bootstrap.servers={old.bootstrap_servers}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.username=anne\n"
         file.write_text(login)
-        assert "sasl.jaas.config in a file for --from" in promote(), (
-            "the target's password is not the source's"
-        )
+        assert "sasl.jaas.config in the --from file" in promote(), "the target's password is not the source's"
         file.write_text(f"{login}sasl.password=wrong")
-        assert f"the source: {old.bootstrap_servers} refuses the login" in promote()
+        assert f"the source: {old.bootstrap_servers} rejected the login" in promote()
         file.write_text(f"{login}sasl.password={PASSWORD}")
         allow(old, "describe", "--group", "*")
         for refusal, broker, *right in (
             ("hides it from this user", old, "describe,describe-configs", "--topic", "t"),
-            ("the source: the mirror's user lacks READ", old, "read", "--topic", "t"),
+            ("the source: the mirror's user does not have READ", old, "read", "--topic", "t"),
             (
                 "the target: Topic authorization failed",
                 new,
@@ -345,7 +345,7 @@ def test_the_manuals_rights_suffice_and_each_missing_one_is_named_with_its_side(
                 "t",
             ),
             ("needs ALTER on the cluster", new, "alter", "--cluster"),
-            ("the target: the mirror's user lacks WRITE", new, "write", "--topic", "t"),
+            ("the target: the mirror's user does not have WRITE", new, "write", "--topic", "t"),
             (
                 "t (following): the target: Group authorization failed",
                 new,
@@ -367,8 +367,8 @@ def test_the_manuals_rights_suffice_and_each_missing_one_is_named_with_its_side(
 
 
 def test_wrong_options_are_usage_errors(mirror):
-    assert "write a number" in mirror("copy", "--max-rate", "nan", code=2).stderr
-    assert "write a time" in mirror("copy", "--since", "soon", code=2).stderr
+    assert "expected a number" in mirror("copy", "--max-rate", "nan", code=2).stderr
+    assert "expected a time" in mirror("copy", "--since", "soon", code=2).stderr
     assert "either --from" in mirror("promote", "--force", code=2).stderr
 
 

@@ -218,8 +218,14 @@ def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_tar
         (f"following old {ID}", (0, 9, 0, 9), "following", 0, ""),
         (f"following old {ID}", (0, 9, 0, 7), "following", 4, "no mirror has fetched it for 999 s"),
         (f"following old {ID}", (0, 7, 0, 9), "stopped", None, "partition 0: the source has lost records"),
-        (f"following old {ID}", None, "following", None, "a partition has no leader"),
-        (f"closing old {ID}", (0, 9, 0, 9), "closing", 0, "its promotion has not ended"),
+        (f"following old {ID}", None, "following", None, "a partition has no responding leader"),
+        (
+            f"closing old {ID}",
+            (0, 9, 0, 9),
+            "closing",
+            0,
+            "its promotion did not finish. Run the promotion again",
+        ),
         (f"closing old {ID}", (0, 9, 0, 7), "closing", 4, "the source has 4 offsets beyond its interrupted"),
         (
             "closing old earlier",
@@ -237,7 +243,7 @@ def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_tar
             "the source has 8 offsets beyond the promotion",
         ),
         (f"promoted old {ID} 20", (0, 9, 0, 50), "promoted", None, "the source has other records"),
-        ("promoted old earlier 18", (0, 9, 0, 9), "promoted", 18, "the source has created it again"),
+        ("promoted old earlier 18", (0, 9, 0, 9), "promoted", 18, "it was recreated"),
     ],
 )
 def test_a_copy_is_compared_with_its_source_in_every_state(mark, extent, state, lag, reason):
@@ -267,7 +273,7 @@ def test_a_groups_offsets_are_compared_with_the_times_of_the_copies_that_may_hol
 
 @pytest.mark.parametrize("pattern", [r".*\.customers", ".*internal", "a|b", "^a$", "[^a]*", "a b", "a.+"])
 def test_a_regular_expression_is_no_pattern_for_topics(pattern):
-    with pytest.raises(WrongPattern, match="write a shell pattern"):
+    with pytest.raises(WrongPattern, match="Use a shell pattern"):
         selection.topic_patterns([f"orders,{pattern}"])
 
 

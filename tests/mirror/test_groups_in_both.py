@@ -62,14 +62,16 @@ def test_a_group_that_has_run_in_both_clusters_is_refused_until_one_choice_is_ma
 
     refusal = mirror("promote", code=1).stderr
 
-    assert "in t-0 it is at 8, and at 3 at the source, where it has moved;" in refusal
-    assert re.search("repeats up to 5 records\n.*--rewind-group .* else with --keep-group", refusal)
+    assert "in t-0 it is at 8, and at 3 at the source, where it has moved. A" in refusal
+    assert re.search(
+        "repeats up to 5 records\n.*--rewind-group .* Otherwise, promote with --keep-group", refusal
+    )
     assert "delete all topics" not in refusal
     mirror("status", "--check", code=1)
     mirror("promote", *shlex.split(re.search(f"{option} '.*?'", refusal)[0]))
     assert {("t", 0): offset} == new.committed_offsets("my app")
     go_on(new, 9, group="my app")
-    assert "not checked" not in mirror("promote").stderr + mirror("status", "--check").stderr
+    assert "not be checked" not in mirror("promote").stderr + mirror("status", "--check").stderr
     commit(old, "my app", 4)
     mirror("promote", code=1)
 
@@ -111,7 +113,7 @@ def test_a_group_may_go_on_at_the_source_in_topics_that_were_not_promoted(old, n
     go_on(new, 3)
     commit(old, "g", 2, "later")
 
-    assert "not checked" not in mirror("promote").stderr
+    assert "not be checked" not in mirror("promote").stderr
     assert {("t", 0): 3, ("later", 0): 2} == new.committed_offsets("g")
 
 
@@ -148,7 +150,7 @@ def test_the_jobs_behind_an_unfinished_one_count_in_both_clusters_and_are_rewoun
     start_share_group(old, "g", 2)
     mirror("promote")
     finish_all_jobs_but(new, 2)
-    assert "has gone on at the target" in mirror("promote").stderr
+    assert "has advanced at the target" in mirror("promote").stderr
     finish_all_jobs_but(old, 2)
 
     assert "at 2 with later records finished, and at 2 at the source" in mirror("promote", code=1).stderr
@@ -165,8 +167,8 @@ def test_a_rewind_to_records_that_the_target_has_deleted_is_refused(old, new, mi
     commit(old, "g", 3)
     run(new, "topic", "delete-records", "t", "--before", start, "--yes")
 
-    assert "where it has moved;" in mirror("promote", code=1).stderr
-    assert f"misses {start - 3} offsets" in mirror("promote", "--rewind-group", "g", code=1).stderr
+    assert "where it has moved. A" in mirror("promote", code=1).stderr
+    assert f"would miss {start - 3} offsets" in mirror("promote", "--rewind-group", "g", code=1).stderr
     new.delete_topic("t")
     mirror("promote", "--rewind-group", "g")
     assert {("t", 0): 3} == new.committed_offsets("g")
@@ -270,7 +272,7 @@ def test_a_group_that_has_moved_and_is_further_only_in_an_added_partition_is_ref
     mirror("promote")
     commit(old, "g", 3)
 
-    assert "gone on in t-1, which only the target has" in mirror("promote", code=1).stderr
+    assert "advanced in t-1, which only the target has" in mirror("promote", code=1).stderr
     mirror("promote", "--keep-group", "g")
     mirror("promote")
 
@@ -283,7 +285,7 @@ def test_a_group_that_has_moved_and_is_further_only_in_a_topic_of_the_target_is_
     for broker in old, new:
         commit(broker, "g", 3)
 
-    assert "gone on in u-0, which only the target has" in mirror("promote", code=1).stderr
+    assert "advanced in u-0, which only the target has" in mirror("promote", code=1).stderr
     said = mirror("promote", "--exclude", "u").stderr
     assert re.search("run in both clusters, in u .*again with --rewind-group g", said)
     paste(mirror("promote", "--exclude", "u", "--rewind-group", "g", code=1))
@@ -303,7 +305,7 @@ def test_a_rewind_does_not_leave_a_deleted_group_without_offsets(old, new, mirro
 
     assert "in t-0 it has no offset" in refusal.stderr
     if is_share:
-        options += ["--topic", re.search("select (.) too", refusal.stderr)[1]]
+        options += ["--topic", re.search("Select (.) too", refusal.stderr)[1]]
     else:
         paste(refusal)
     mirror("promote", *options)
@@ -317,7 +319,7 @@ def test_a_rewind_names_the_inputs_that_the_target_does_not_show(old, mirror):
 
     said = mirror("promote", "--topic", "t", "--rewind-group", "g").stderr
 
-    assert "the group g is not rewound in u, which the target lacks or hides" in said
+    assert "the group g is not rewound in u, which the target does not have or hides from this user" in said
 
 
 def test_a_kept_group_without_traces_of_a_consumer_stays_accepted(old, mirror):
@@ -339,10 +341,10 @@ def test_a_promotion_without_a_comparison_records_the_offsets_that_were_copied(o
     else:
         mirror("copy")
     go_on(new, 8)
-    assert "not checked" not in mirror("promote").stderr
+    assert "not be checked" not in mirror("promote").stderr
     commit(old, "g", 3)
 
-    assert "where it has moved;" in mirror("promote", code=1).stderr
+    assert "where it has moved. A" in mirror("promote", code=1).stderr
 
 
 @pytest.mark.parametrize("cause", ["older broker", "excluded", "expired"])
@@ -364,13 +366,13 @@ def test_a_group_without_a_record_is_named_as_not_checked_until_it_is_kept(
     if cause == "expired":
         run(old, "group", "delete", "g")
 
-    assert "the group g is not checked" in mirror("promote").stderr
+    assert "the group g could not be checked. It is ahead" in mirror("promote").stderr
     assert [False] == [
         each["is_checked"] for each in json.loads(mirror("promote", "-o", "json").stdout)["groups"]
     ]
-    assert "the group g is not checked" in mirror("status", "--check").stderr
+    assert "the group g could not be checked. It is ahead" in mirror("status", "--check").stderr
     mirror("promote", "--keep-group", "g")
-    assert "not checked" not in mirror("promote").stderr
+    assert "not be checked" not in mirror("promote").stderr
 
 
 def test_tools_that_copy_or_replace_configs_neither_see_nor_drop_the_record(old, new, mirror):
@@ -401,7 +403,7 @@ def test_a_choice_that_cannot_be_made_changes_nothing_and_names_its_cause(old, n
     assert "need the source" in run(new, "mirror", "promote", "--force", "--keep-group", "g", code=2).stderr
     run(new, "consume", "t", "--group", "own", "--from", "beginning", "--stop-at-end")
     assert (
-        "group own: the source has no offsets of it"
+        "group own: the source has no offsets for this group"
         in mirror("promote", "--rewind-group", "own", code=1).stderr
     )
     with consumer(new, "g") as member:

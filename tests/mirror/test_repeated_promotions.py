@@ -110,9 +110,7 @@ def test_a_promotion_without_a_comparison_records_its_names_and_proposes_each_re
         assert "reset-offsets" not in result.stderr
         mirror("promote", "--rewind-group", "g")
     else:
-        assert re.search(
-            "offsets at the earlier promotion.*\n.*up to 3 records again, and doubles", result.stderr
-        )
+        assert re.search("offsets at the earlier promotion.*\n.*up to 3 records and duplicate", result.stderr)
         assert ["reset-offsets"] == paste(result)
     assert (1 if verb == "copy" else 0, "promoted") == (offset_of(new), states(mirror)["results"])
 
@@ -128,7 +126,7 @@ def test_a_record_that_may_lack_the_name_only_warns(old, new, mirror, monkeypatc
 
     said = mirror("promote").stderr
 
-    assert "warning: no record tells whether results had an earlier promotion" in said
+    assert "warning: there is no record of whether results had an earlier promotion" in said
     assert "with --rewind-group: g\n" in said
 
 
@@ -180,7 +178,7 @@ def test_a_rehearsed_stage_gets_no_advice_to_delete_the_earlier_stage(old, new, 
     new.delete_topic("results")
     for selection in [], ["--topic", "results"]:
         said = mirror("promote", *selection, code=1).stderr
-        assert (True, False) == ("--keep-group g" in said, "delete " in said)
+        assert (True, False) == ("--keep-group g" in said, "delete " in said.lower())
 
 
 def test_a_refusal_has_a_line_of_facts_for_each_and_every_advice_once_with_the_safe_way_first(
@@ -211,10 +209,10 @@ def test_a_second_promotion_names_an_output_that_stays_and_warns_of_the_readers_
     new.produce("ledger", *"bcde")
     new.delete_topic("results")
 
-    assert "delete " not in mirror("promote", code=1).stderr
+    assert "delete " not in mirror("promote", code=1).stderr.lower()
     for options in ["--dry-run"], []:
         said = mirror("promote", "--rewind-group", "g", *options).stderr
-        assert "has rewound these groups: books. If they wrote to a topic that stays (ledger)" in said
+        assert "has rewound these groups: books. If they wrote to a topic that was kept (ledger)" in said
 
 
 @pytest.mark.parametrize(("partitions", "offset", "doubled"), [(1, 5, []), (2, 3, ["4"])])

@@ -147,7 +147,7 @@ def test_topics_and_groups_that_go_on_at_the_target_do_not_hold_up_the_next_topi
     result = mirror("promote")
 
     assert "open for writing: next\n" == result.stdout
-    assert "the group g has gone on at the target" in result.stderr
+    assert "the group g has advanced at the target" in result.stderr
 
 
 @pytest.mark.parametrize("is_forced", [False, True])
@@ -178,7 +178,7 @@ def test_a_write_that_slips_in_during_the_opening_is_reported(old, new, mirror, 
     old.produce("t", "a")
     monkeypatch.setattr(promotion, "_open", write_and_open)
 
-    assert "the topics are open, but may no longer equal the source" in mirror("promote", code=1).stderr
+    assert "the topics are writable, but may no longer match the source" in mirror("promote", code=1).stderr
 
 
 def test_a_consumer_that_commits_without_being_a_member_holds_up_the_cut_over(old, new, mirror, monkeypatch):
@@ -189,7 +189,7 @@ def test_a_consumer_that_commits_without_being_a_member_holds_up_the_cut_over(ol
     commit(old, "g", 1)
     monkeypatch.setattr(following.Mirror, "sleep", commit_meanwhile)
 
-    assert "the group g still commits offsets at the source" in mirror("promote", code=1).stderr
+    assert "the group g is still committing offsets at the source" in mirror("promote", code=1).stderr
 
 
 def test_a_group_that_first_commits_during_the_cut_over_is_reported_as_active(old, mirror, monkeypatch):
@@ -199,7 +199,7 @@ def test_a_group_that_first_commits_during_the_cut_over_is_reported_as_active(ol
     old.produce("t", "a")
     monkeypatch.setattr(following.Mirror, "sleep", commit_meanwhile)
 
-    assert "the group g still commits offsets at the source" in mirror("promote", code=1).stderr
+    assert "the group g is still committing offsets at the source" in mirror("promote", code=1).stderr
 
 
 def test_groups_follow_resets_and_deletions_that_happen_while_no_mirror_runs(old, new, mirror):
@@ -252,7 +252,7 @@ def test_a_consumer_at_the_target_keeps_an_offset_that_the_mirror_once_wrote_too
         mirror("follow", "--once")
     commit(new, "g", 3)
 
-    assert "delete the group at the target" in mirror("promote", code=1).stderr
+    assert "Delete the group at the target" in mirror("promote", code=1).stderr
     assert 3 == offset_of(new, "g")
     refusal = mirror("promote", "--rewind-group", "g", code=1)
     assert "a group is rewound only in promoted topics" in refusal.stderr
@@ -348,7 +348,7 @@ def test_without_the_source_no_lag_is_shown_and_a_forced_promotion_tells_its_cos
     forced = run(new, "mirror", "promote", "--force").stderr
 
     assert ["", ""] == [each["reason"] for each in unharmed["groups"]]
-    assert "the source: nobody listens" in failed.stderr
+    assert "the source: nothing is listening" in failed.stderr
     assert [None, None] == [each["lag"] for each in json.loads(failed.stdout)["topics"]]
     assert [("early", [], ["results"]), ("late", ["results"], [])] == [
         (each["group"], each["ahead_of"], each["behind"]) for each in json.loads(failed.stdout)["groups"]
@@ -441,7 +441,7 @@ def test_the_status_fails_like_a_second_promotion_if_groups_cannot_be_checked(ol
     monkeypatch.setattr(history, "_groups_in", fail)
 
     for command in ["status", "--check"], ["promote"]:
-        assert "not all groups are checked" in mirror(*command, code=1).stderr
+        assert "not all groups could be checked" in mirror(*command, code=1).stderr
 
 
 def test_a_denied_topic_does_not_keep_later_ones_from_recording_a_promotion(old, new, mirror, monkeypatch):

@@ -57,7 +57,7 @@ def test_a_second_reading_that_is_interrupted_is_made_by_the_next_mirror(
         patched.setattr(PartitionCopy, "reread", fail)
         with pytest.raises(ExceptionGroup):
             mirror("follow", "--once")
-    assert "a mirror has yet to check" in run(new, "mirror", "status").stdout
+    assert ", because no mirror has checked for them yet" in run(new, "mirror", "status").stdout
     old.produce("t", None, key="key 0")
     compact_away(old, b"key 0")
 
@@ -202,4 +202,4 @@ def test_a_pattern_whose_topics_are_all_excluded_is_not_blamed_on_the_source_alo
     old.produce("t", "a")
 
     assert "--exclude" not in mirror("promote", "-t", "typo", code=1).stderr
-    assert "or --exclude leaves it out" in mirror("promote", "-t", "t", "--exclude", "t*", code=1).stderr
+    assert "or it is excluded by --exclude" in mirror("promote", "-t", "t", "--exclude", "t*", code=1).stderr

@@ -264,7 +264,7 @@ def test_a_damaged_batch_is_not_read():
     raw = bytearray(build_batch([Record(-1, 7, None, b"x")]))
     raw[-2] ^= 1
 
-    with pytest.raises(Damaged, match="its checksum does not fit"):
+    with pytest.raises(Damaged, match="its checksum does not match"):
         body_of(view_of(raw))
 
 

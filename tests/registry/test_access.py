@@ -93,7 +93,9 @@ def test_an_insecure_registry_asks_for_no_login_and_answers_to_the_names_that_it
         (("--listen", "0.0.0.0"), "--https-cert"),
         (("--behind-proxy",), "a listener with SCRAM, PLAIN or OAUTHBEARER"),
         pytest.param(("--host-name", "http://schemas"), "without a scheme", marks=pytest.mark.long),
-        pytest.param(("--topic", "no spaces"), "cannot be the name of a topic", marks=pytest.mark.long),
+        pytest.param(
+            ("--topic", "no spaces"), "is not a valid topic name. Use up to 249 ASCII", marks=pytest.mark.long
+        ),
     ],
 )
 def test_options_that_would_expose_the_registry_or_cannot_work_are_refused_with_their_fix(

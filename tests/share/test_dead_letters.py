@@ -148,7 +148,7 @@ def test_a_reset_warns_only_if_it_skips_a_record_whose_letter_waits(scene):
         return json.loads(scene.command(f"group reset-offsets jobs --to {offset} -o json").stdout)["notices"]
 
     [notice] = notices(2)
-    assert notice.startswith("jobs-0: the skipped records from offset 1 on get no dead letters")
+    assert notice.startswith("jobs-0: the skipped records from offset 1 onward will get no dead letters")
     assert [] == notices(1)
 
 

@@ -28,6 +28,8 @@ async def check_acls(cluster: Cluster) -> list[Finding]:
             removal = cluster.commands.line(
                 "acl remove", found[0].principal, options=["--host", found[0].host]
             )
-            cure = acls.UPGRADE if permission is Permission.DENY else f"if that is not wanted: {removal}"
+            cure = (
+                acls.UPGRADE if permission is Permission.DENY else f"if you do not want that, run `{removal}`"
+            )
             findings.append(warning("ACLs", f"{found[0].in_a_line()} {effect}{more}", cure))
     return findings

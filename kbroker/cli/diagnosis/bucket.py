@@ -83,10 +83,10 @@ def probe(bucket: Bucket, token: str, *, pages: bool = False) -> Generator[Findi
 
 def _verdict(unmet: dict[_Need, str]) -> Finding:
     if check := unmet.get(_Need.BACKUP):
-        detail = "neither the backup nor tiering, as the store and these keys are now"
+        detail = "neither the backup nor tiering, with the current store and credentials"
         return failed(_SUITS, detail, f"fix `{check}`, and run this command again for the later checks")
     if check := unmet.get(_Need.TIERING):
-        return warning(_SUITS, "the backup, but not tiering", f"tier no topic until `{check}` passes")
+        return warning(_SUITS, "the backup, but not tiering", f"do not enable tiering until `{check}` passes")
     return ok(_SUITS, "the backup and tiering")
 
 
@@ -143,7 +143,8 @@ class _Objects:
                 return warning(
                     check.name,
                     f"{self._bucket.url}/{self._stem}* is kept: {error}",
-                    "set kbroker.bucket.keep.ms above the policy's period, and delete these objects after it",
+                    "set kbroker.bucket.keep.ms above the policy's period, and delete these objects when that "
+                    "period ends",
                 )
             detail, cure = _parts_of(error)
         if not detail:
@@ -160,8 +161,8 @@ class _Objects:
         try:
             self._remove(list(self._sizes))
         except BucketError as error:
-            detail = f"{self._bucket.url}/{self._stem}* may be left: {error}"
-            return warning("bucket cleanup", detail, "delete these objects with the cloud's tool")
+            detail = f"{self._bucket.url}/{self._stem}* may be left behind: {error}"
+            return warning("bucket cleanup", detail, "delete these objects with your cloud provider's tools")
         return None
 
     @property
@@ -177,7 +178,7 @@ class _Objects:
             self._sizes.clear()
             raise
         self._sizes.clear()
-        return "its name was taken"
+        return "the object name was already in use"
 
     def _write(self) -> str:
         self._put(self._large, self._data)
@@ -186,7 +187,10 @@ class _Objects:
     def _create_twice(self) -> str:
         with suppress(ObjectProtected):  # a refusal too
             if self._change([self._small], partial(self._bucket.create, self._small, b"another")):
-                return "a second object of that name is taken too: two clusters could overwrite each other's points"
+                return (
+                    "the store accepted a second object with the same name, so two clusters could overwrite "
+                    "each other's restore points"
+                )
         return ""
 
     def _read(self) -> str:
@@ -203,12 +207,14 @@ class _Objects:
             for at, size in ranges:
                 if at < len(data) and self._bucket.get(name, at, size) != data[at:][:size]:
                     last = "" if size is None else at + size - 1
-                    return f"other bytes were read than written, for bytes={at}-{last} of {len(data)}"
+                    return (
+                        f"the bytes read differ from the bytes written, for bytes={at}-{last} of {len(data)}"
+                    )
         return ""
 
     def _read_beyond(self) -> str:
         if self._bucket.get(self._small, len(_CONTENT), 1):
-            return "bytes were read beyond an object's end: a truncated object would count as complete"
+            return "bytes were read beyond an object's end, so a truncated object would count as complete"
         return ""
 
     def _read_absent(self) -> str:
@@ -219,33 +225,38 @@ class _Objects:
                 continue
             except BucketRefused as error:
                 raise BucketRefused(
-                    f"a missing object is not reported as missing, so no lost one is put back; {_parts_of(error)[0]}: "
-                    f"grant the right to list the whole bucket, or {_OTHER_STORE}"
+                    "a missing object is not reported as missing, so lost objects cannot be repaired; "
+                    f"{_parts_of(error)[0]}: grant permission to list the whole bucket, or {_OTHER_STORE}"
                 ) from None
-            return "an object was read that nobody has written: a lost one would go unnoticed"
+            return "the store returned an object that was never written, so a lost object would go unnoticed"
         return ""
 
     def _list(self) -> str:
         listed = self._listed()
         if lacking := self._sizes.keys() - dict(listed).keys():
-            return f"the new object {min(lacking)} is not listed: a restore could miss the newest point"
+            return f"the new object {min(lacking)} is not listed, so a restore could miss the newest restore point"
         if listed != sorted(self._sizes.items()):
-            return "an object is listed twice, or with another size: it would count as damaged"
+            return "an object is listed twice, or with another size, so it would count as damaged"
         return ""
 
     def _list_after(self) -> str:
         try:
             names = {each.name for each in self._bucket.list(FOLDER, after=self._small)}
         except BucketRefused as error:
-            raise _NeedsFallback(f"each backup has to list all points: {_parts_of(error)[0]}") from None
+            raise _NeedsFallback(
+                f"each backup has to list all restore points: {_parts_of(error)[0]}"
+            ) from None
         if self._large not in names:
-            return f"a listing after {self._small} lacks a later name: a backup could miss another cluster's point"
+            return (
+                f"a listing after {self._small} is missing a later name, so a backup could miss another "
+                "cluster's restore point"
+            )
         return ""
 
     def _overwrite(self) -> str:
         self._put(self._large, _CONTENT)
         if self._bucket.get(self._large) != _CONTENT:
-            return "the former bytes were read after an object was replaced"
+            return "the old contents were returned after an object was replaced"
         return ""
 
     def _list_pages(self) -> str:
@@ -255,7 +266,7 @@ class _Objects:
         with ThreadPoolExecutor(WRITES_AT_ONCE) as threads:
             list(threads.map(partial(self._put, data=b"x"), names))  # an error cancels the rest
         if self._sizes.keys() - dict(self._listed()).keys():
-            return "a listing lacks objects: a restore could miss the newest point"
+            return "a listing is missing objects, so a restore could miss the newest restore point"
         return ""
 
     def _delete(self) -> str:

@@ -8,19 +8,19 @@ from kbroker.client.health import Condition, Health, PartitionHealth, some
 from kbroker.config.tiering import ENCRYPTION_FIX
 from kbroker.sizes import counted
 
-_ALL_OF_THEM = "kbroker cluster status lists them"
+_ALL_OF_THEM = "To list the partitions, run `kbroker cluster status`"
 # the worst first
 _FINDINGS = {
-    Condition.OFFLINE: (failed, "have no leader", f"start the brokers that hold them; {_ALL_OF_THEM}"),
+    Condition.OFFLINE: (failed, "have no leader", f"start the brokers that host them. {_ALL_OF_THEM}"),
     Condition.REFUSES_WRITES: (
         failed,
         "refuse writes",
-        f"start or mend the brokers that hold them; {_ALL_OF_THEM}",
+        f"start or repair the brokers that host them. {_ALL_OF_THEM}",
     ),
     Condition.UNDER_REPLICATED: (
         warning,
-        "lack replicas in sync",
-        "start the brokers that are missing, or wait until they caught up",
+        "are under-replicated",
+        "start the missing brokers, or wait until they have caught up",
     ),
 }
 _SILENT_LEADER = (failed, "have a leader that does not respond", "see the checks of that broker's address")
@@ -45,14 +45,16 @@ def check_health(health: Health, commands: ClusterCommands = DEFAULT_CLUSTER) ->
     for risk in health.rack_risks or ():
         by_fix.setdefault(risk.fix, []).append(risk.reason)
     for fix, (reason, *others) in by_fix.items():
-        more = f"; kbroker cluster status names {len(others)} more rack(s)" if others else ""
+        more = f"; `kbroker cluster status` lists {len(others)} more rack(s)" if others else ""
         findings.append(warning("racks", reason + more, fix))
     if (backup := health.backup) is not None and backup.problem:
         probing = DEFAULT_CLUSTER.line("doctor", options=["--bucket", backup.url])
         cure = f"run `{probing}` where the brokers run, and then `{commands.line('backup now')}`"
         findings.append(warning("backup", backup.problem, cure))
     if problem := health.missing_bucket:
-        findings.append(warning("tiering", problem, "restart each with the cluster's kbroker.bucket.url"))
+        findings.append(
+            warning("tiering", problem, "restart each of these brokers with the cluster's kbroker.bucket.url")
+        )
     for id, reason in health.ignored_encryption:
         findings.append(warning("bucket encryption", f"broker {id}: {reason}", ENCRYPTION_FIX))
     return findings
@@ -64,7 +66,7 @@ def _partitions(partitions: list[PartitionHealth], silent: set[int]) -> Finding:
             is_unreached = all(each.leader in silent for each in found)
             finding, words, cure = _SILENT_LEADER if is_unreached else row
             topics = some(sorted({each.topic for each in found}))
-            detail = f"{len(found)} of {len(partitions)} partitions {words}, of {topics}"
+            detail = f"{len(found)} of {len(partitions)} partitions {words}, in {topics}"
             return finding("partitions", f"{detail}; {found[0].name}: {found[0].reason}", cure)
     topic_count = len({each.topic for each in partitions})
     return ok(

@@ -54,8 +54,8 @@ class AddressSource(NamedTuple):
     def cure(self, what: str) -> str:
         """Return the cure for a wrong address: the option to set to `what`."""
         if self.advertised:
-            return f"set advertised.listeners of {self.name} to {what}"
-        return f"give {what} as --bootstrap-server"
+            return f"set advertised.listeners on {self.name} to {what}"
+        return f"set --bootstrap-server to {what}"
 
 
 class Findings(list[Finding]):
@@ -107,7 +107,7 @@ def _resolve(address: Address, source: AddressSource, findings: list[Finding]) -
         found = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
         cure = source.cure("a host name that this machine can resolve")
-        raise _Stop(failed(check, f"{address.host} has no address ({words(error)})", cure)) from None
+        raise _Stop(failed(check, f"{address.host} cannot be resolved ({words(error)})", cure)) from None
     hosts = list(dict.fromkeys(str(each[4][0]) for each in found))
     if hosts != [address.host]:
         findings.append(ok(check, f"{address.host} is {', '.join(hosts)}"))
@@ -128,7 +128,10 @@ def _connect(
         detail = f"{address} takes connections"
         if refused:
             lost = refused[0][0]
-            cure = f"listen on {lost} too, or {source.cure('the address itself')}: clients that try {lost} first lose time"
+            cure = (
+                f"listen on {lost} too, or {source.cure('the address itself')}. Clients that try {lost} first "
+                "are delayed"
+            )
             findings.append(
                 warning(check, f"{detail} on {host}, not on {lost} ({words(refused[0][1])})", cure)
             )
@@ -141,24 +144,25 @@ def _connect(
 def _why_no_connection(address: Address, source: AddressSource, error: OSError) -> tuple[str, str]:
     if isinstance(error, ConnectionRefusedError):
         if source.advertised:
-            elsewhere = source.cure("an address and port where clients reach it")
+            elsewhere = source.cure("an address and port where clients can reach it")
             return (
-                f"nobody listens at {address}",
+                f"nothing is listening at {address}",
                 f"start {source.name} if it is down, or {elsewhere}. {MAY_AWAIT_VOTERS}",
             )
-        assumed = f" ({DEFAULT_PORT} where none is given)" if address.port == DEFAULT_PORT else ""
+        assumed = f" (the default is {DEFAULT_PORT})" if address.port == DEFAULT_PORT else ""
         return (
-            f"nobody listens at {address}",
-            f"start the broker and wait until it serves, or give the port of its listener{assumed}. {MAY_AWAIT_VOTERS}",
+            f"nothing is listening at {address}",
+            f"start the broker and wait until it is ready, or specify the port of its listener{assumed}. "
+            f"{MAY_AWAIT_VOTERS}",
         )
     if isinstance(error, TimeoutError):
         return (
-            f"{address} does not answer within {STEP_SECONDS_MAX:.0f} s",
-            f"let the firewall between here and there pass port {address.port}, or {source.cure('another address')}",
+            f"{address} did not respond within {STEP_SECONDS_MAX:.0f} s",
+            f"allow port {address.port} through the firewall, or {source.cure('another address')}",
         )
     return (
         f"{address}: {words(error)}",
-        f"see that this machine has a route there, or {source.cure('another address')}",
+        f"check that this machine has a route to the host, or {source.cure('another address')}",
     )
 
 
@@ -175,13 +179,13 @@ def _shake_hands(
         why, cause = why_not_accepted(address, error)
         fix = FIXES[cause]
         if cause is Cause.BROKER_CERTIFICATE_FOR_OTHER_NAMES:
-            fix = f"{source.cure('a name that is in it')}, {ADD_NAME}"
+            fix = f"{source.cure('a name from the certificate')}, {ADD_NAME}"
         raise _Stop(failed(check, why, fix)) from None
     except (OSError, ValueError) as error:
         raise _Stop(failed(check, *_why_no_tls(source.via or address, error))) from None
     if stream.context.verify_mode == ssl.CERT_NONE:
         said = f"{stream.version()}, certificate not verified: anybody on the network can pose as this broker"
-        findings.append(warning(check, said, f"remove {VERIFICATION}, and name the CA in ssl.ca.location"))
+        findings.append(warning(check, said, f"remove {VERIFICATION}, and specify the CA in ssl.ca.location"))
         return stream
     certificate = stream.getpeercert() or {}
     said = f"{stream.version()}, certificate accepted"
@@ -201,21 +205,24 @@ def _shake_hands(
 def _why_no_tls(address: Address, error: Exception) -> tuple[str, str]:
     alert = alerts.of(error)
     if alert is not None:
-        return f"{address} ends the TLS connection: {alert[0]}", FIXES[alert[1]]
+        return f"{address} closed the TLS connection: {alert[0]}", FIXES[alert[1]]
     if isinstance(error, TimeoutError):
-        return f"{address} takes connections and says nothing within {STEP_SECONDS_MAX:.0f} s", _SILENT
+        return f"{address} accepts connections but did not respond within {STEP_SECONDS_MAX:.0f} s", _SILENT
     if _speaks_plain(address):
         return (
-            f"{address} speaks plain text, not TLS",
-            "leave out --tls (security.protocol=PLAINTEXT), or use its TLS port",
+            f"{address} uses plaintext, not TLS",
+            "remove --tls (security.protocol=PLAINTEXT), or use the broker's TLS port",
         )
     reason = (getattr(error, "reason", None) or words(error)).replace("_", " ").lower()
     if "protocol version" in reason or "unsupported protocol" in reason:
         return (
-            f"{address} has no TLS version in common with us",
-            "allow TLSv1.2 or TLSv1.3 in its ssl.enabled.protocols",
+            f"{address} has no TLS version in common with this client",
+            "allow TLSv1.2 or TLSv1.3 in the broker's ssl.enabled.protocols",
         )
-    return f"no TLS with {address}: {reason}", "see that this port is one of the broker's SSL listeners"
+    return (
+        f"TLS handshake with {address} failed: {reason}",
+        "check that this port is one of the broker's SSL listeners",
+    )
 
 
 # -- Kafka
@@ -233,12 +240,14 @@ def _check_kafka(
     try:
         first, answer = _ask_versions(stream)
     except TimeoutError:
-        said = f"{address} takes connections and says nothing within {STEP_SECONDS_MAX:.0f} s"
+        said = f"{address} accepts connections but did not respond within {STEP_SECONDS_MAX:.0f} s"
         raise _Stop(failed(check, said, _SILENT)) from None
     except OSError as error:
         raise _Stop(failed(check, *_why_no_answer(address, error, tls, any_tls))) from None
     except ProtocolError as error:
-        raise _Stop(failed(check, f"{address} answers what is no Kafka: {error}", _WRONG_PORT)) from None
+        raise _Stop(
+            failed(check, f"{address} sent an invalid Kafka response: {error}", _WRONG_PORT)
+        ) from None
     if answer is None:
         raise _Stop(failed(check, *_why_not_kafka(address, first, tls, any_tls)))
     judged = _check_versions(check, answer)
@@ -247,8 +256,8 @@ def _check_kafka(
     findings.append(judged)
 
 
-_SILENT = "see what listens there, and in the broker's log why it is stuck"
-_WRONG_PORT = "give the address of one of the broker's listeners"
+_SILENT = "check what is listening on this port. If it is a broker, check its log to see why it is stuck"
+_WRONG_PORT = "specify the address of one of the broker's listeners"
 
 
 def _ask_versions(stream: socket.socket) -> tuple[bytes, ApiVersionsResponse | None]:
@@ -282,24 +291,25 @@ def _why_no_answer(
     alert = alerts.of(error)
     # under TLS 1.3 that is when a client learns that its certificate is missed or not liked
     if alert is not None:
-        return f"{address} ends the TLS connection: {alert[0]}", FIXES[alert[1]]
+        return f"{address} closed the TLS connection: {alert[0]}", FIXES[alert[1]]
     if tls is not None:
         return (
-            f"{address} ends the connection after the handshake ({reason}): it may not take our certificate",
-            "give a client certificate that its ssl.truststore trusts, by --cert and --key; its log says what it missed, "
-            "or that it is cut off from the controller",
+            f"{address} closed the connection after the handshake ({reason}). It may have rejected the client "
+            "certificate",
+            "use --cert and --key to pass a client certificate that the broker's ssl.truststore trusts. The "
+            "broker's log shows what was missing, or whether it is cut off from the controller",
         )
     return (
-        f"{address} closes the connection at the first request ({reason})",
-        "see the broker's log; it may be cut off from the controller, wait for its cluster, "
-        "be at a limit of connections, or be older than Kafka 0.10",
+        f"{address} closed the connection on the first request ({reason})",
+        "see the broker's log. The broker may be cut off from the controller, waiting for its cluster, at a "
+        "connection limit, or older than Kafka 0.10",
     )
 
 
 def _is_tls(address: Address) -> tuple[str, str]:
     return (
-        f"{address} speaks TLS, not plain text",
-        "say --tls, and --ca FILE unless its authority is a public one",
+        f"{address} uses TLS, not plaintext",
+        "pass --tls. If the broker's CA is not public, also pass --ca FILE",
     )
 
 
@@ -309,8 +319,8 @@ def _why_not_kafka(
     if tls is None and (first[:2] == b"\x15\x03" or _speaks_tls(address, any_tls)):
         return _is_tls(address)
     if first == b"HTTP":
-        return f"a web server listens at {address}", _WRONG_PORT
-    return f"what listens at {address} is not Kafka: it answers {first!r}", _WRONG_PORT
+        return f"a web server is listening at {address}", _WRONG_PORT
+    return f"the server at {address} is not Kafka. It responded with {first!r}", _WRONG_PORT
 
 
 def _check_versions(check: str, answer: ApiVersionsResponse) -> Finding:
@@ -318,9 +328,11 @@ def _check_versions(check: str, answer: ApiVersionsResponse) -> Finding:
     for key, (name, oldest, since) in NEEDED.items():
         newest = known[key].max_version if key in known else None
         if newest is None or newest < oldest:
-            has = "not at all" if newest is None else f"up to version {newest}"
+            has = "in no version" if newest is None else f"up to version {newest}"
             return failed(
-                check, f"it speaks {name} {has}, {oldest} is needed", f"use a Kafka of at least {since}"
+                check,
+                f"the broker supports {name} {has}, but version {oldest} is required",
+                f"use Kafka {since} or later",
             )
     return ok(
         check,

@@ -24,7 +24,10 @@ from kbroker.schemas.model import AVRO
 SCHEMA = NewSchema('{"type":"record","name":"KbrokerDoctor","fields":[]}', AVRO)
 # A console gives up on its brokers after 4.5 s at most.
 CONSOLE_SECONDS_MAX = 10.0
-_REGISTRY_LOG = "see the registry's log: it needs the brokers, its login there, and its rights on its topic"
+_REGISTRY_LOG = (
+    "see the registry's log. The registry must be able to reach the brokers, log in to them, and access its "
+    "topic"
+)
 
 
 async def check_registry(
@@ -38,7 +41,10 @@ async def check_registry(
             try:
                 id, _ = await registry.register(subject, SCHEMA, normalize=False)
             except (RegistryRefusal, ReadOnly) as refusal:  # it is read-only, or the user may not write
-                cure = "to test a registration, log in as a user who may write, to a registry in the mode READWRITE"
+                cure = (
+                    "to test registration, log in as a user with write permission, and use a registry in "
+                    "READWRITE mode"
+                )
                 yield warning("registry: register", str(refusal), cure)
                 for each in subjects[:1]:
                     yield ok("registry: read", f"id {(await registry.version(each)).id} of {each}")
@@ -57,7 +63,9 @@ def _same_schema(text: str, id: int) -> Finding:
     if "KbrokerDoctor" in text:
         return ok("registry: read", f"the same schema by id {id}")
     return failed(
-        "registry: read", f"id {id} names another schema", "let only one kind of registry write to its topic"
+        "registry: read",
+        f"id {id} refers to a different schema",
+        "let only one kind of registry write to its topic",
     )
 
 
@@ -96,8 +104,8 @@ async def check_console(
             async with asyncio.timeout(CONSOLE_SECONDS_MAX):
                 response = await http.send("GET", "/health?brokers", {}, b"")
     except (OSError, BadResponse) as error:
-        why = str(error) or f"no answer within {CONSOLE_SECONDS_MAX:g} s"
-        yield failed("console", f"{at} cannot be reached: {why}", "start it, and see its log")
+        why = str(error) or f"no response within {CONSOLE_SECONDS_MAX:g} s"
+        yield failed("console", f"{at} cannot be reached: {why}", "start the console, and see its log")
     else:
         yield _judge_console(at, response.status, response.body)
 
@@ -107,15 +115,19 @@ def _judge_console(at: Endpoint, status: int, body: bytes) -> Finding:
         health = json.loads(body)
         brokers = health["status"] and health.get("brokers")
     except (ValueError, LookupError, TypeError):
-        cure = "give the address of the console's --url, which is the only name that it answers to"
-        return failed("console", f"{at} does not answer as a console (HTTP status {status})", cure)
+        cure = "specify the address from the console's --url. The console does not respond to any other name"
+        return failed("console", f"{at} does not respond like a console (HTTP status {status})", cure)
     if brokers == "ok":
         return ok("console", f"{at} reaches the brokers")
     if brokers is None:
         return warning(
-            "console", f"{at} answers, but does not say whether it reaches the brokers", "upgrade it"
+            "console", f"{at} responds, but does not report whether it can reach the brokers", "upgrade it"
         )
     if brokers == "login refused":
-        return failed("console", "the brokers refuse its login", "correct its user and password")
-    cure = "check its --bootstrap-server and --ca, and that the network lets it reach the brokers"
-    return failed("console", f"{at} reaches no broker", cure)
+        return failed(
+            "console",
+            "the brokers rejected the console's login",
+            "correct the console's username and password",
+        )
+    cure = "check the console's --bootstrap-server and --ca, and that the network lets it reach the brokers"
+    return failed("console", f"{at} cannot reach any broker", cure)

@@ -18,18 +18,16 @@ _CA_WITHOUT_KEY_USAGE = 92
 _CURES = (
     (
         (_CA_WITHOUT_KEY_USAGE, 81),
-        "make the authority's certificate anew with keyUsage=critical,keyCertSign,cRLSign (openssl req -addext)",
+        "reissue the CA certificate with keyUsage=critical,keyCertSign,cRLSign (openssl req -addext)",
     ),
     (
         (89,),
-        "make the authority's certificate anew with basicConstraints=critical,CA:TRUE (openssl req -addext)",
+        "reissue the CA certificate with basicConstraints=critical,CA:TRUE (openssl req -addext)",
     ),
-    ((85,), "sign the certificate anew with authorityKeyIdentifier=keyid"),
-    ((86,), "make the authority's certificate anew with subjectKeyIdentifier=hash"),
+    ((85,), "reissue the certificate with authorityKeyIdentifier=keyid"),
+    ((86,), "reissue the CA certificate with subjectKeyIdentifier=hash"),
 )
-_OTHERWISE = (
-    "make the certificates anew as RFC 5280 wants them, or clear ssl.VERIFY_X509_STRICT in such clients"
-)
+_OTHERWISE = "reissue the certificates so that they comply with RFC 5280, or clear ssl.VERIFY_X509_STRICT in these clients"
 
 
 def check_strictly(address: Address, context: ssl.SSLContext, via: Address) -> Finding | None:
@@ -55,9 +53,9 @@ def check_root(address: Address, context: ssl.SSLContext, via: Address) -> Findi
         return None
     return warning(
         "bootstrap: TLS from the root",
-        f"kcat and other clients of librdkafka do not accept the certificate of {address} with the same trusted "
+        f"kcat and other librdkafka clients do not accept the certificate of {address} with the same trusted "
         f"certificates ({refused.verify_message.rstrip('.')})",
-        "give such clients the certificate of the root authority, too (ssl.ca.location)",
+        "add the root CA certificate to these clients' trusted certificates (ssl.ca.location)",
     )
 
 

@@ -106,7 +106,7 @@ async def examine(
     except OtherCluster as error:
         yield failed("cluster", str(error), "correct -b, or the brokers' advertised.listeners")
     except (ClientError, KafkaError) as error:
-        yield failed("cluster", say(error), "see the broker's log at this moment")
+        yield failed("cluster", say(error), "see the broker's log for the time of this check")
 
 
 def _logged_in(mechanism: str, *, encrypted: bool) -> Finding:
@@ -115,7 +115,7 @@ def _logged_in(mechanism: str, *, encrypted: bool) -> Finding:
     return warning(
         "login",
         f"accepted by {mechanism}, without TLS",
-        "use a SASL_SSL listener where others share the network",
+        "use a SASL_SSL listener if the network is shared",
     )
 
 
@@ -138,7 +138,7 @@ def _own_certificate(found: Validity, now: float) -> Finding:
     return failed(
         check,
         f"it {fault}",
-        "renew the certificate in --cert (ssl.keystore.*), or set this machine's clock right",
+        "renew the certificate in --cert (ssl.keystore.*), or correct this machine's clock",
     )
 
 
@@ -172,7 +172,7 @@ async def _examine_cluster(
         if address.host not in LOOPBACK and any(at.host in LOOPBACK for at in cluster.brokers.values()):
             yield warning(
                 "advertised addresses",
-                f"{address} advertises a loopback address, and works from here alone",
+                f"{address} advertises a loopback address, so it is reachable only from this machine",
                 "set advertised.listeners to a name that clients on other machines can use",
             )
     for finding in await check_acls(cluster):
@@ -216,18 +216,27 @@ async def _probe_live(
 def _check_metadata(cluster: Cluster, found: Survey) -> list[Finding]:
     if not cluster.brokers:
         return [
-            failed("metadata", "it names no broker", "wait until the broker has started, and see its log")
+            failed(
+                "metadata",
+                "the metadata lists no brokers",
+                "wait until the broker has started, and see its log",
+            )
         ]
     brokers = ", ".join(f"{node} at {at}" for node, at in sorted(cluster.brokers.items()))
     findings = [ok("metadata", f"cluster {cluster.cluster_id}; brokers: {brokers}")]
     if not found.quorum.has_majority:
         detail = (
-            "there is none: the broker reaches no majority of the voters, and its metadata may be outdated"
+            "there is no controller. The broker cannot reach a majority of the voters, "
+            "and its metadata may be outdated"
         )
         return [*findings, failed("controller", detail, NO_MAJORITY_CURE)]
     if cluster.controller_id not in cluster.brokers:
         findings.append(
-            failed("controller", "there is none", "see the brokers' logs: they cannot agree on one")
+            failed(
+                "controller",
+                "there is no controller",
+                "check the brokers' logs to see why they cannot elect a controller",
+            )
         )
     return findings + check_health(Health(found), cluster.commands)
 
@@ -237,9 +246,9 @@ async def _same_cluster(cluster: Cluster, node: int, address: Address) -> Findin
     try:
         await cluster.at(address)
     except OtherCluster as error:
-        found = f"of another cluster ({error.detail})" if error.detail else "another broker's"
+        found = f"part of another cluster ({error.detail})" if error.detail else "another broker's address"
         return failed(
-            check, f"{address} is {found}", f"set advertised.listeners of broker {node} to its own address"
+            check, f"{address} is {found}", f"set advertised.listeners on broker {node} to its own address"
         )
     return ok(check, f"{address} is of the same cluster")
 
@@ -249,11 +258,11 @@ async def _coordinator(cluster: Cluster) -> Finding:
     try:
         connection = await cluster.retry(lambda: cluster.coordinator(GROUP))
     except KafkaError as error:
-        cure = "see that offsets.topic.replication.factor is not more than there are brokers"
+        cure = "check that offsets.topic.replication.factor does not exceed the number of brokers"
         if error.code == ErrorCode.GROUP_AUTHORIZATION_FAILED:
-            cure = f"your own groups may still work: only this check needs DESCRIBE on the group {GROUP}"
+            cure = f"your own groups may still work. Only this check needs DESCRIBE on the group {GROUP}"
             return warning(check, say(error), cure)
-        return failed(check, f"consumer groups have none: {say(error)}", cure)
+        return failed(check, f"consumer groups have no coordinator: {say(error)}", cure)
     return ok(check, f"consumer groups have one at {connection.address}")
 
 
@@ -295,9 +304,9 @@ async def _create(cluster: Cluster, name: str, partitions: int) -> Finding:
     except KafkaError as error:
         cure = "see the broker's log"
         if error.code in REFUSED:
-            cure = "give a topic that you may use as --topic NAME"
+            cure = "use --topic NAME to choose a topic that you have access to"
         elif error.code == ErrorCode.INVALID_REPLICATION_FACTOR:
-            cure = "set default.replication.factor to no more than there are brokers"
+            cure = "set default.replication.factor to at most the number of brokers"
         return failed("create topic", f"{name}: {say(error)}", cure)
     return ok("create topic", name)
 
@@ -311,7 +320,9 @@ async def _through_each_broker(cluster: Cluster, topic: str, token: str) -> Asyn
     led = {each.leader_id: each.partition_index for each in found.partitions}
     for node in sorted(cluster.brokers):
         if node not in led:
-            cure = "uncordon the broker, or give a topic with a partition on each broker as --topic NAME"
+            cure = (
+                "uncordon the broker, or use --topic NAME to choose a topic with a partition on each broker"
+            )
             yield warning(f"broker {node}: produce", f"it leads no partition of {topic}", cure)
             continue
         async for finding in _send_and_read(cluster, topic, token, led[node]):
@@ -339,9 +350,9 @@ async def _send_and_read(
         async with asyncio.timeout(READ_SECONDS_MAX):
             found = await _read(cluster, topic, partition, sent.base_offset)
     except TimeoutError:
-        waited = f"the record did not come within {READ_SECONDS_MAX:.0f} s"
+        waited = f"the record did not arrive within {READ_SECONDS_MAX:.0f} s"
         yield failed(
-            "consume", waited, "see whether the partition's replicas are in sync, and the broker's log"
+            "consume", waited, "check that the partition's replicas are in sync, and see the broker's log"
         )
         return
     except KafkaError as error:
@@ -350,8 +361,8 @@ async def _send_and_read(
     if found.value != value:
         yield failed(
             "consume",
-            "another record came back",
-            "run kbroker dump-log --verify on the partition's files",
+            "a different record was returned",
+            "run `kbroker dump-log --verify` on the partition's files",
         )
         return
     yield ok("consume", f"the same record, after {(time.monotonic() - again) * 1000:.0f} ms")
@@ -384,18 +395,18 @@ async def _read(cluster: Cluster, topic: str, partition: int, offset: int) -> Re
 
 def _cure_of(error: KafkaError) -> str:
     if error.code in REFUSED:
-        return "give a topic that you may use as --topic NAME"
+        return "use --topic NAME to choose a topic that you have access to"
     if error.code in (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND):
-        return "set min.insync.replicas to no more than there are replicas, or start the missing brokers"
+        return "set min.insync.replicas to at most the number of replicas, or start the missing brokers"
     if error.code == ErrorCode.KAFKA_STORAGE_ERROR:
-        return "see the broker's log: its disk is full or failing"
-    return "see the broker's log at this moment"
+        return "the broker's disk is full or failing. See its log"
+    return "see the broker's log for the time of this check"
 
 
 def _clock(broker: float, began: float, ended: float) -> Finding:
     skew = broker - ended if broker > ended else min(broker - began, 0.0)
     if abs(skew) < SKEW_SECONDS:
         return ok("clock", "the broker's and this machine's agree")
-    detail = f"the broker's is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} this machine's"
-    cure = "let NTP set both clocks: retention and look-ups by time go by them"
+    detail = f"the broker's clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} this machine's"
+    cure = "synchronize both clocks with NTP, because retention and timestamp lookups depend on them"
     return failed("clock", detail, cure) if abs(skew) > SKEW_SECONDS_MAX else warning("clock", detail, cure)

@@ -25,12 +25,14 @@ def _time_ms(ctx: click.Context, param: click.Parameter, text: str | None) -> in
     try:
         return None if text is None else max(0, parse_time(text, time.time_ns() // 1_000_000))
     except ValueError:
-        raise click.BadParameter("write a time such as 2026-11-24T10:00:00Z, or 1h for an hour ago") from None
+        raise click.BadParameter(
+            "expected a time such as 2026-11-24T10:00:00Z, or 1h for an hour ago"
+        ) from None
 
 
 def _a_number(ctx: click.Context, param: click.Parameter, value: float | None) -> float | None:
     if value is not None and math.isnan(value):  # it passes every range
-        raise click.BadParameter("write a number, such as 50")
+        raise click.BadParameter("expected a number, such as 50")
     return value
 
 
@@ -119,7 +121,7 @@ def _copying(command: F) -> F:
 def mirror() -> None:
     """Replicate another cluster's topics and groups, with the same offsets.
 
-    The connection options name the target cluster, and --from names the source. Nothing is written to the source.
+    The connection options specify the target cluster, and --from specifies the source. Nothing is written to the source.
     """
 
 
@@ -172,12 +174,14 @@ async def follow(
                 return await running.follow()
             _, report = await running.once()
     printing.report(session, report)
-    printing.fail_on("some topics or groups are not copied:", report.problems())
+    printing.fail_on("some topics or groups were not copied:", report.problems())
 
 
 @mirror.command()
 @_selecting(needs_source=False)
-@click.option("--check", is_flag=True, help="Exit with 1 if a topic or a group does not follow its source.")
+@click.option(
+    "--check", is_flag=True, help="Exit with status 1 if a topic or group is not following its source."
+)
 @remote
 @prints(STATES)
 async def status(session: Session, origin: str | None, check: bool, **options: Any) -> None:
@@ -223,29 +227,31 @@ async def status(session: Session, origin: str | None, check: bool, **options: A
 @click.option(
     "--force",
     is_flag=True,
-    help="Fail over without the source, and open the copies as they are. Transactions may lose their atomicity.",
+    help="Fail over without the source, and make the copies writable as they are. Transactions may lose their "
+    "atomicity.",
 )
 @click.option(
     "--rewind-group",
     "rewound_groups",
     multiple=True,
     metavar="PATTERN",
-    help="Give these groups the source's offsets in topics that are promoted already. They read again what they have "
-    "read at the target. Repeatable.",
+    help="Reset these groups to the source's offsets in topics that are already promoted. They will reread the "
+    "records that they have read at the target. Repeatable.",
 )
 @click.option(
     "--keep-group",
     "kept_groups",
     multiple=True,
     metavar="PATTERN",
-    help="Leave these groups where they are further in topics that are promoted already, even if they have moved at "
-    "the source too. Repeatable.",
+    help="Keep these groups' target offsets where they are ahead in already promoted topics, even if their "
+    "offsets have also changed at the source. Repeatable.",
 )
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Change nothing. Show the records that only one side has and each group's offsets, and exit with 1 if the "
-    "promotion would be refused. With --force, show its cost as `mirror status` does.",
+    help="Change nothing. Show the records that only one side has and each group's offsets, and exit with "
+    "status 1 if the promotion would be refused. With --force, show what would be lost, as `mirror status` "
+    "does.",
 )
 @yes_option
 @remote
@@ -268,11 +274,13 @@ async def promote(session: Session, origin: str | None, force: bool, dry_run: bo
     from kbroker.mirror import promotion
 
     if force == (origin is not None):
-        raise click.UsageError("give either --from for a cut-over, or --force, which does not ask the source")
+        raise click.UsageError(
+            "pass either --from for a cut-over, or --force to fail over without contacting the source"
+        )
     selection = _selection(options)
     if force and (selection.rewound_groups or selection.kept_groups):
         raise click.UsageError(
-            "--rewind-group and --keep-group need the source: give --from instead of --force"
+            "--rewind-group and --keep-group need the source. Pass --from instead of --force"
         )
     try:
         if dry_run:
@@ -288,10 +296,10 @@ async def promote(session: Session, origin: str | None, force: bool, dry_run: bo
             ):
                 result = await promotion.cut_over(running)
     except promotion.Refused as refusal:
-        printing.fail_on("no topic is promoted:", refusal.obstacles)
+        printing.fail_on("no topics were promoted:", refusal.obstacles)
     else:
         printing.promotion(session, result, is_forced=force)
-        printing.fail_on("the topics are open, but may no longer equal the source:", result.problems)
+        printing.fail_on("the topics are writable, but may no longer match the source:", result.problems)
 
 
 async def _rehearse(session: Session, origin: str | None, selection: Selection) -> None:
@@ -307,7 +315,7 @@ async def _rehearse(session: Session, origin: str | None, selection: Selection) 
         found, obstacles = await promotion.rehearse(idle)
     printing.dry_run(session, found, obstacles)
     printing.fail_on("the promotion would be refused:", obstacles)
-    click.echo("nothing stands in the way: run it without --dry-run", err=True)
+    click.echo("nothing blocks the promotion. Run the command again without --dry-run", err=True)
 
 
 @mirror.command()
@@ -333,4 +341,4 @@ async def copy(session: Session, **options: Any) -> None:
     ):
         result = await copy_and_open(running)
     printing.promotion(session, result)
-    printing.fail_on("some topics or groups are not copied:", result.problems)
+    printing.fail_on("some topics or groups were not copied:", result.problems)

@@ -113,9 +113,7 @@ async def mirror_of(
         named = next((name for name, causes in _PROPERTIES.items() if error.cause in causes), None)
         if error.side != SOURCE or named is None:
             raise
-        raise Failure(
-            printable(f"{error}; check {named.format(error.detail)} in a file for --from")
-        ) from None
+        raise Failure(printable(f"{error}. Check {named.format(error.detail)} in the --from file")) from None
 
 
 def loop_clock() -> LoopClock:
@@ -134,7 +132,7 @@ def _settings_of(origin: str) -> ClientSettings:
                 click.echo(f"the file ./{origin} overrides profile {origin} as the source", err=True)
         properties = load_properties(file, "--from")
         if not properties.get(BOOTSTRAP, properties.get(LIBRDKAFKA_BOOTSTRAP, "")).strip():
-            raise ClientError(f"{file} names no cluster: write {BOOTSTRAP}=HOST:PORT into it")
+            raise ClientError(f"{file} does not specify a cluster. Add {BOOTSTRAP}=HOST:PORT to the file")
     elif re.search(r".:[0-9]+$", origin):
         properties = {BOOTSTRAP: origin}
         try:
@@ -147,7 +145,7 @@ def _settings_of(origin: str) -> ClientSettings:
         )
         return replace(settings, client_id=CLIENT_ID) if settings.client_id == CLI_CLIENT_ID else settings
     else:
-        raise ClientError(f"--from {origin!r} is neither a file nor HOST:PORT, nor the name of a profile")
+        raise ClientError(f"--from {origin!r} is not a file, a HOST:PORT address or a profile name")
     properties.setdefault("client.id", CLIENT_ID)
     return reach(
         bootstrap=None,

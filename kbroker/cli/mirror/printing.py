@@ -91,8 +91,8 @@ def promotion(session: Session, result: Promotion, *, is_forced: bool = False) -
         for each in result.groups:
             if each.state == PROMOTED:
                 words = (
-                    f"the group {each.group} has gone on at the target, and stays there. If you have deleted its "
-                    f"results there, promote again with {option_for(REWIND_GROUP, each.group)}"
+                    f"the group {each.group} has advanced at the target, and keeps its offsets there. If you "
+                    f"have deleted its results there, promote again with {option_for(REWIND_GROUP, each.group)}"
                 )
                 click.echo(printable(words), err=True)
             elif each.reason and each.state != FAILING:
@@ -116,7 +116,8 @@ def confirm(session: Session, prospect: Promotion) -> None:
         _cost(prospect)
         _torn(prospect.torn, "will be")
     session.confirm(
-        f"open {', '.join(prospect.promoted)} for good, without what the source has beyond the copies?"
+        f"permanently open {', '.join(prospect.promoted)} for writing, without the source's records that have "
+        "not been copied?"
     )
 
 
@@ -161,10 +162,10 @@ def _unchecked(groups: Sequence[GroupReport]) -> None:
     for each in groups:
         if not each.is_checked and each.state != UNDECIDED:
             words = (
-                f"warning: the group {each.group} is not checked: it is further at the target, and may have moved at "
-                "the source too. Its promotion has no record of it, or the source has dropped its offsets. If you have "
-                "deleted its results at the target, rewind it; else promote once with "
-                f"{option_for(KEEP_GROUP, each.group)}"
+                f"warning: the group {each.group} could not be checked. It is ahead at the target, and may "
+                "have moved at the source too. Either the promotion did not record the group, or the source "
+                "has dropped its offsets. If you have deleted its results at the target, rewind it. Otherwise, "
+                f"promote once with {option_for(KEEP_GROUP, each.group)}"
             )
             click.echo(printable(words), err=True)
 

@@ -10,10 +10,16 @@ STATES = Table(
     "One row for each topic and group. The JSON document has the lists `topics` and `groups`.",
     Column("kind", "kind", "`topic` or `group`.", forms=_TABLES),
     Column("name", "name", "The topic's name or the group id.", forms=_TABLES),
-    Column("state", "state", "Its state; docs/mirror.md explains each.", forms=_TABLES),
-    Column("lag", "lag", "Offsets that a topic's copy lacks.", NUMBER, _TABLES),
-    Column("reason", "reason", "The reason why it does not follow its source.", PROSE, _TABLES),
-    Column("age_seconds", "age", "Seconds since the copy last had all of its source.", SECONDS, _TABLES),
+    Column(
+        "state", "state", "The state of the topic or group. See docs/mirror.md for the states.", forms=_TABLES
+    ),
+    Column(
+        "lag", "lag", "The number of offsets by which a topic's copy is behind its source.", NUMBER, _TABLES
+    ),
+    Column("reason", "reason", "Why the topic or group is not following its source.", PROSE, _TABLES),
+    Column(
+        "age_seconds", "age", "Seconds since the copy was last caught up with its source.", SECONDS, _TABLES
+    ),
 )
 TORN = Table(
     "One row for each open transaction that is aborted. The JSON document also has `promoted`, `topics` and `groups`.",
@@ -31,20 +37,20 @@ DRY_RUN = Table(
     Column(
         "source",
         "source",
-        "The most records of a topic that only the source has, or a group's offset there.",
+        "For a topic, the maximum number of records that only the source has. For a group, its offset at the source.",
         NUMBER,
     ),
     Column(
         "target",
         "target",
-        "The most records of a topic that only the target has, or a group's offset there.",
+        "For a topic, the maximum number of records that only the target has. For a group, its offset at the target.",
         NUMBER,
     ),
     Column(
         "verdict",
         "verdict",
-        "Its state as in `mirror status`, or `rewound` or `kept`. A topic that stands in the way has `refused`.",
+        "The state as in `mirror status`, or `rewound` or `kept`. A topic that blocks the promotion is `refused`.",
     ),
-    json_field("reason", "The reason why it stands in the way of the promotion."),
+    json_field("reason", "Why the topic or group blocks the promotion."),
     under="rows",
 )

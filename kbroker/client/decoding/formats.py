@@ -20,7 +20,7 @@ from kbroker.client.decoding.json_text import PARSED_BYTES_MAX
 UNPACKED_BYTES_MAX = 4 << 20
 TOO_DEEP = "it is nested too deeply"
 TOO_LONG_WITH_NAN = (
-    f"JSON with NaN, Infinity or half a character is decoded up to {PARSED_BYTES_MAX >> 20} MiB"
+    f"JSON with NaN, Infinity or an unpaired surrogate is decoded only up to {PARSED_BYTES_MAX >> 20} MiB"
 )
 
 UTF_16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -67,10 +67,10 @@ def as_connect(data: bytes) -> Decoded:
     try:
         envelope = _envelope_in(as_json(data).data)
     except (msgspec.DecodeError, RecursionError):
-        raise Undecodable("it is not an object of just schema and payload") from None
+        raise Undecodable("it is not an object with only the fields schema and payload") from None
     schema = bytes(envelope.schema)
     if schema != b"null" and not (schema.startswith(b"{") and b'"type"' in schema):
-        raise Undecodable("its schema is not one of Kafka Connect")
+        raise Undecodable("its schema is not a Kafka Connect schema")
     return Decoded(Form.JSON, bytes(envelope.payload), ("connect",))
 
 
@@ -111,7 +111,7 @@ def as_msgpack(data: bytes) -> Decoded:
     except RecursionError:
         raise Undecodable(TOO_DEEP) from None
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError):
-        raise Undecodable("it is not MessagePack that JSON can show") from None
+        raise Undecodable("it is not MessagePack that can be shown as JSON") from None
 
 
 def from_utf_16(data: bytes) -> bytes:
@@ -132,16 +132,16 @@ def from_gzip(data: bytes) -> bytes:
     except zlib.error:
         raise Undecodable("it is not gzip, or is damaged") from None
     if len(content) > UNPACKED_BYTES_MAX:
-        raise Undecodable(f"its gzip unpacks to more than {UNPACKED_BYTES_MAX >> 20} MiB")
+        raise Undecodable(f"the gzip data decompresses to more than {UNPACKED_BYTES_MAX >> 20} MiB")
     if not unpacker.eof or unpacker.unused_data:
-        raise Undecodable("its gzip is cut off, or other bytes follow it")
+        raise Undecodable("the gzip data is truncated or has trailing bytes")
     return content
 
 
 def check_parsed_size(data: bytes) -> None:
     """Refuse bytes that are too many to become objects."""
     if len(data) > PARSED_BYTES_MAX:
-        raise Undecodable(f"this format is decoded up to {PARSED_BYTES_MAX >> 20} MiB")
+        raise Undecodable(f"this format is decoded only up to {PARSED_BYTES_MAX >> 20} MiB")
 
 
 def json_of(value: object) -> Decoded:

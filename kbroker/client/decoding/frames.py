@@ -47,7 +47,7 @@ def split(data: bytes) -> tuple[SchemaId, bytes]:
         return int.from_bytes(data[1:FRAME_BYTES]), data[FRAME_BYTES:]
     if len(data) >= GUID_FRAME_BYTES and data[0] == 1:
         return UUID(bytes=data[1:GUID_FRAME_BYTES]), data[GUID_FRAME_BYTES:]
-    raise Undecodable("it does not begin with a zero and a schema id")
+    raise Undecodable("it does not begin with a zero byte and a schema id")
 
 
 def in_header(record: Record, part: str) -> tuple[SchemaId, bytes] | None:

@@ -65,7 +65,7 @@ def _decoded(layout: type[Message], version: int, data: bytes) -> Decoded:
         message = decode(layout, version, data, _NUMBER_BYTES)
         return json_of(_plain(message, version)).inside("internal")
     except (ProtocolError, UnicodeError) as error:
-        raise Undecodable(f"it is no {layout.__name__}: {error}") from None
+        raise Undecodable(f"it is not a valid {layout.__name__}: {error}") from None
 
 
 def _plain(value: Any, version: int, *, is_uuid: bool = False) -> Any:

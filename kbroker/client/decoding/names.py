@@ -18,11 +18,11 @@ FORMATS = {
 # The formats whose text can be sent. A number names its size, which a reader takes from the bytes.
 PLAIN_FORMATS = {
     "hex": "hex",
-    "int8": "an integer of 1 byte",
-    "int16": "an integer of 2 bytes",
-    "int32": "an integer of 4 bytes",
-    "int64": "an integer of 8 bytes",
-    "float32": "floating point of 4 bytes",
-    "float64": "floating point of 8 bytes",
-    "uuid": "a UUID of 16 bytes",
+    "int8": "a 1-byte integer",
+    "int16": "a 2-byte integer",
+    "int32": "a 4-byte integer",
+    "int64": "an 8-byte integer",
+    "float32": "a 4-byte float",
+    "float64": "an 8-byte float",
+    "uuid": "a 16-byte UUID",
 }

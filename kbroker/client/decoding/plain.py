@@ -38,7 +38,7 @@ def bytes_of(text: str, format: str, part: str) -> bytes:
     try:
         return _bytes_of(text.strip(), format)
     except (ValueError, OverflowError):
-        raise NotEncodable(part, f"the format {format}", f"write {_wanted(format)}") from None
+        raise NotEncodable(part, f"the format {format}", f"expected {_wanted(format)}") from None
 
 
 def format_among(steps: Sequence[str]) -> str | None:

@@ -119,7 +119,7 @@ async def open_reader(cluster: Cluster, topic: str, partitions: Iterable[int], *
     wanted = set(partitions)
     reader = await LogReader.open(cluster, topic, wanted, **options)
     if silent := wanted - reader.bounds.keys():
-        raise Unreachable(f"{topic}-{min(silent)} has no leader that answers: see kbroker cluster status")
+        raise Unreachable(f"{topic}-{min(silent)} has no responding leader. Run `kbroker cluster status`")
     return reader
 
 
@@ -130,15 +130,15 @@ async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
             await admin.create_topic(cluster, topic, partitions=1, replicas=replicas, configs=_CONFIGS)
         except KafkaError as error:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
-                why = (error.message or "you may not").rstrip(".")
-                raise KafkaError(error.code, f"{topic}, for the receipts, cannot be created: {why}") from None
+                why = (error.message or "you are not authorized").rstrip(".")
+                raise KafkaError(error.code, f"the receipt topic {topic} cannot be created: {why}") from None
         return
     if await cleanup_policy(cluster, topic) not in (None, "compact"):
         compacting = cluster.commands.line(
             "topic alter", topic, options=["--config", "cleanup.policy=compact"]
         )
         raise ClientError(
-            f"retention would delete the receipts in {topic}, and their jobs would be sent twice: run {compacting}"
+            f"retention would delete the receipts in {topic}, and their jobs would be sent twice. Run `{compacting}`"
         )
 
 
@@ -152,7 +152,7 @@ async def read(cluster: Cluster, topic: str, *, start: int = 0, is_settled: bool
         reader = await open_reader(cluster, topic, [0])
         end = reader.bounds[0].end if end is None else end
         if is_settled and reader.bounds[0].stable < end:
-            why = f"a transaction in {topic} does not end: see kbroker transaction find-hanging"
+            why = f"a transaction in {topic} is still open. Run `kbroker transaction find-hanging`"
             raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, why)
         return reader
 
@@ -167,7 +167,7 @@ async def read(cluster: Cluster, topic: str, *, start: int = 0, is_settled: bool
             if entry.kind is Kind.MARKER:
                 continue
             if entry.note:
-                raise ClientError(f"{topic} does not tell which jobs were sent: {entry.note}")
+                raise ClientError(f"{topic} does not show which jobs were sent: {entry.note}")
             _apply(found, entry.record, is_committed=entry.kind is Kind.DATA)
     return found._replace(end=end, is_open=reader.bounds[0].stable < end)
 

@@ -13,21 +13,36 @@ from kbroker.sizes import counted
 ROWS_MAX = 1000
 
 _EXPLANATIONS = {
-    Outcome.COPY: "the original is gone, so the letter's copy takes its place, without the job's headers, and "
-    "also if the job's transaction was aborted",
-    Outcome.GONE: "the original is gone or damaged, and the letter has no copy. Future letters get one by the group's "
-    "errors.deadletterqueue.copy.record.enable=true",
-    Outcome.ONLY_COPY: "the original is gone, and only originals were asked for",
-    Outcome.NEWER: "the record at this offset is newer than its letter, so the topic may have been recreated. If the "
-    "producer's clock is ahead instead, send it with --force",
-    Outcome.UNCOMMITTED: "the original's transaction is aborted, or an open one hides its result. --force sends it as a "
-    "committed record",
-    Outcome.IN_DOUBT: "an interrupted run may have sent it, and the records that would tell are deleted. --force sends "
-    "it, perhaps a second time",
-    Outcome.COMPACTED: "the topic is compacted, so the job would replace any newer record of its key. --force sends it",
-    Outcome.NOT_READ: "the group does not read this partition, or you may not describe its topic. After a topic was "
-    "recreated, start a worker first",
-    Outcome.MALFORMED: "the letter is damaged, or its headers name no record",
+    Outcome.COPY: (
+        "the original is gone, so the dead letter's copy is sent instead. The copy does not have the job's "
+        "headers, and is sent even if the job's transaction was aborted"
+    ),
+    Outcome.GONE: (
+        "the original is gone or damaged, and the dead letter has no copy. To include copies in future dead "
+        "letters, set errors.deadletterqueue.copy.record.enable=true on the group"
+    ),
+    Outcome.ONLY_COPY: "the original is gone, and only originals were requested",
+    Outcome.NEWER: (
+        "the record at this offset is newer than its dead letter, so the topic may have been recreated. If the "
+        "producer's clock is ahead instead, send it with --force"
+    ),
+    Outcome.UNCOMMITTED: (
+        "the original's transaction was aborted, or an open transaction hides its outcome. Use --force to send "
+        "it as a committed record"
+    ),
+    Outcome.IN_DOUBT: (
+        "an interrupted run may have sent it, and the records that would confirm this were deleted. Use "
+        "--force to send it, perhaps a second time"
+    ),
+    Outcome.COMPACTED: (
+        "the topic is compacted, so the job would replace any newer record with the same key. Use --force to "
+        "send it anyway"
+    ),
+    Outcome.NOT_READ: (
+        "the group does not read this partition, or you are not authorized to describe its topic. If the topic "
+        "was recreated, start a worker first"
+    ),
+    Outcome.MALFORMED: "the dead letter is damaged, or its headers do not identify a record",
 }
 
 

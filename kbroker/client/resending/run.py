@@ -92,7 +92,7 @@ class Run:
             self.report.other_groups = {topic: sorted(of - {self._group}) for topic, of in found.items()}
             if not is_complete:
                 self.report.notices.append(
-                    "some groups did not tell their topics, and may get these jobs too"
+                    "some groups did not report their topics, and may receive these jobs too"
                 )
 
     async def send(self, seconds: float = math.inf, on_round: Callable[[], None] = lambda: None) -> None:
@@ -118,12 +118,12 @@ class Run:
                     on_round()
         except Fenced:
             raise ClientError(
-                f"another run for {self._group} has taken over, or this one stood still for a minute"
+                f"another run for {self._group} has taken over, or this run stalled for a minute"
             ) from None
         stored = await receipts.read(self._cluster, self._topic, start=known.end, is_settled=True)
         if missing := sum(key not in stored.committed for key in sent):
             raise ClientError(
-                f"{self._topic} lacks {counted(missing, 'receipt')} of this run: was it deleted?"
+                f"{self._topic} is missing {counted(missing, 'receipt')} from this run. Was the topic deleted?"
             )
 
     # -- reading
@@ -133,7 +133,8 @@ class Run:
         report.letter_topic = await self._find_letter_topic()
         if self._choice.letter_topic not in (None, report.letter_topic):
             raise ClientError(
-                f"the dead-letter topic of {self._group} has changed to {report.letter_topic}: preview its letters first"
+                f"the dead-letter topic of {self._group} has changed to {report.letter_topic}. Preview its "
+                "dead letters first"
             )
         partitions = (await cluster.topic(report.letter_topic)).partitions
         self._replicas = len(partitions[0].replica_nodes)
@@ -145,14 +146,17 @@ class Run:
                 async for entry in entries:
                     if (count := count + 1) > LETTERS_MAX:
                         raise ClientError(
-                            f"{report.letter_topic} has more than {LETTERS_MAX:,} letters of {self._group}: remove "
-                            "old ones by kbroker topic delete-records, or reset the group's offsets instead"
+                            f"{report.letter_topic} has more than {LETTERS_MAX:,} dead letters for "
+                            f"{self._group}. Reset the group's offsets instead, or remove old dead letters "
+                            "with `kbroker topic delete-records`"
                         )
                     if is_committed(entry):
                         self._keep(entry)
         for original in sorted(self._choice.records):
             if original not in self._letters:
-                raise ClientError(f"{report.letter_topic} has no letter of {self._group} for {original}")
+                raise ClientError(
+                    f"{report.letter_topic} has no dead letter from {self._group} for {original}"
+                )
 
     def _keep(self, entry: Entry) -> None:
         letter = letter_of(entry)
@@ -168,7 +172,7 @@ class Run:
         told = await required_dead_letters(self._cluster, self._group)
         if waiting := told.waiting_count:
             self.report.notices.append(
-                f"{counted(waiting, 'dead letter')} could not be written yet: see kbroker group describe"
+                f"{counted(waiting, 'dead letter')} could not be written yet. For details, run `kbroker group describe`"
             )
         return told.topic
 
@@ -186,8 +190,8 @@ class Run:
                 raise
             raise KafkaError(
                 error.code,
-                f"a run was interrupted, and whether {self._group} has got its jobs depends on the group's "
-                "share.isolation.level, which needs DESCRIBE_CONFIGS",
+                f"a run was interrupted, and whether {self._group} received its jobs depends on the group's "
+                "share.isolation.level. Reading that config requires DESCRIBE_CONFIGS",
             ) from None
         return {} if level.value == "read_committed" else written
 
@@ -237,7 +241,7 @@ class Run:
         topic = self.report.letter_topic
         entry = await copies.at(topic, letter.partition, letter.offset)
         if entry is None or Stub.of(letter_of(entry)) != letter:
-            raise ClientError(f"letters were deleted from {topic} meanwhile")
+            raise ClientError(f"dead letters were deleted from {topic} during this run")
         return entry._replace(record=entry.record._replace(headers=()))
 
     # -- writing
@@ -272,7 +276,7 @@ class Run:
             if (error := refused.get(job.key)) is None:
                 self.report.count(job.key.original, job.outcome)
             else:
-                why = f"{error.message} ({error.code.name}). Change that config of the topic"
+                why = f"{error.message} ({error.code.name}). Change that config on the topic"
                 self.report.count(job.key.original, Outcome.REFUSED, why)
         return [job.key for job in jobs if job.key not in refused]
 

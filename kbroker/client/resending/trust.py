@@ -62,17 +62,18 @@ async def required_dead_letters(cluster: Cluster, group: str) -> DeadLetters:
     kind = (await describe_group(cluster, group)).kind
     if kind != SHARE:
         raise ClientError(
-            f"{group} is a {kind} group, and only share groups have dead letters: to read records again, "
-            "see kbroker group reset-offsets"
+            f"{group} is a {kind} group, and only share groups have dead letters. To read records again, use "
+            "`kbroker group reset-offsets`"
         )
     told = await dead_letters_of(cluster, group)
     if told is None and not (await cluster.any()).offers(DescribeDeadLettersRequest):
         raise ClientError(
-            "these brokers do not tell a group's dead letters, which only kbroker does: read them from the topic "
-            f"in the errors.deadletterqueue.topic.name of {group}"
+            "these brokers do not report a group's dead letters (only kbroker does). Read them from the topic "
+            f"that is set in errors.deadletterqueue.topic.name for {group}"
         )
     if told is None or not told.topic:
         raise ClientError(
-            f"{group} has no dead-letter topic that you may describe: see its errors.deadletterqueue.topic.name"
+            f"{group} has no dead-letter topic that you are authorized to describe. Check its "
+            "errors.deadletterqueue.topic.name"
         )
     return told

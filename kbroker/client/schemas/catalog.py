@@ -158,10 +158,10 @@ class Lookup:
     def _why_not_asked(self) -> ClientError | None:
         if self._seconds_left <= 0:
             return ClientError(
-                f"the schema registry at {self._catalog.registry.settings} is slow to answer; try again"
+                f"the schema registry at {self._catalog.registry.settings} is slow to respond. Try again"
             )
         if self._misses >= MISSES_MAX:
-            return ClientError(f"the schema registry is not asked after {MISSES_MAX} unknown ids")
+            return ClientError(f"the schema registry is no longer queried after {MISSES_MAX} unknown ids")
         return None
 
     def _take(self, id: SchemaId, found: Known | ClientError | None) -> None:
@@ -179,7 +179,7 @@ def _decode(id: SchemaId, known: Known, content: bytes) -> Decoded:
     try:
         readable = known.codec.decode(content)
     except BadData as error:
-        raise Undecodable(f"it does not fit its schema: {error}") from None
+        raise Undecodable(f"it does not match its schema: {error}") from None
     if known.stored.type == JSON:
         return as_json(readable.json)._replace(schema_name=str(id))
     name = f"{id}#{readable.message}" if readable.message else str(id)

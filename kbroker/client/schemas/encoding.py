@@ -43,14 +43,16 @@ class Encoder:
         known = await catalog.compile(await catalog.registry.find(name))
         stored, id = known.stored, known.stored.id if name.id is None else name.id
         if id is None:
-            raise ClientError(f"the schema registry does not tell the id of {text}: give the id")
+            raise ClientError(
+                f"the schema registry did not return the id of {text}. Specify the schema by its id"
+            )
         if name.message and stored.type != PROTOBUF:
             raise ClientError(
-                f"{text} is no Protobuf schema, so it has no messages: leave #{name.message} out"
+                f"{text} is not a Protobuf schema, so it has no messages. Remove #{name.message}"
             )
         if stored.rules and (stored.rules.get("domainRules") or stored.rules.get("encodingRules")):
             raise ClientError(
-                f"the schema {text} has rules, such as encryption, which kbroker does not run: use your own serializer"
+                f"the schema {text} has rules, such as encryption, which kbroker does not run. Use your own serializer"
             )
         return cls(part, text.strip(), known, id, name.message)
 

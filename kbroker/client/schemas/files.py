@@ -27,18 +27,18 @@ def schema_in(data: bytes, name: str, given_type: str | None) -> tuple[str, str 
     except ValueError as error:
         raise ClientError(f"{name} is {error}") from None
     if not text.strip():
-        raise ClientError(f"{name} is empty: give a file with a schema")
+        raise ClientError(f"{name} is empty. Specify a file with a schema")
     found = given_type or _BY_SUFFIX.get(Path(name).suffix.lower())
     if found == PROTOBUF or (found is None and _PROTO.search(text)):
         return text, PROTOBUF
     if Path(name).suffix.lower() == ".avdl":
-        raise ClientError(f"{name} is Avro IDL: `avro-tools idl2schemata` makes an .avsc file of it")
+        raise ClientError(f"{name} is Avro IDL. Convert it to an .avsc file with `avro-tools idl2schemata`")
     value = _json_in(without_comments(text), name)
     if (found or _type_of(value)) == JSON:
         _json_in(text, name)  # only Avro may have comments
     if isinstance(value, dict) and isinstance(value.get("schema"), str) and "type" not in value:
         raise ClientError(
-            f"{name} is a registry's request or answer: `jq -r .schema` prints the schema in it"
+            f"{name} is a schema registry request or response. Extract the schema with `jq -r .schema`"
         )
     return text, found or _type_of(value)
 
@@ -48,7 +48,7 @@ def _json_in(text: str, name: str) -> Any:
         return json.loads(nesting.checked(text))
     except json.JSONDecodeError as error:
         place = f"line {error.lineno}, column {error.colno}"
-        raise ClientError(f"{name} is not JSON at {place}: {advice(error, may_quote=False)}") from None
+        raise ClientError(f"{name} is not valid JSON at {place}: {advice(error, may_quote=False)}") from None
     except (RecursionError, ValueError):
         raise ClientError(f"{name} is nested too deeply, or has a number that is too long") from None
 

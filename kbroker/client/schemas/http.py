@@ -86,17 +86,17 @@ async def _response_of(reader: asyncio.StreamReader, state: h11.Connection) -> R
             event = state.next_event()
         except h11.RemoteProtocolError:
             words = (
-                "cuts its answer off"
+                "sent a truncated response"
                 if status
-                else "does not answer in HTTP"
+                else "did not send an HTTP response"
                 if size
-                else "closes the connection"
+                else "closed the connection"
             )
             raise BadResponse(words) from None
         if event is h11.NEED_DATA:
             data = await reader.read(READ_BYTES)
             if (size := size + len(data)) > RESPONSE_BYTES_MAX:
-                raise BadResponse(f"answers with more than {RESPONSE_BYTES_MAX >> 20} MiB")
+                raise BadResponse(f"sent a response larger than {RESPONSE_BYTES_MAX >> 20} MiB")
             state.receive_data(data)
         elif isinstance(event, h11.Response):
             status, headers = event.status_code, dict(event.headers)

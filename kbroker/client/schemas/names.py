@@ -26,12 +26,12 @@ def schema_name(text: str) -> SchemaName:
     """Read SUBJECT, SUBJECT@VERSION, ID or GUID, and #MESSAGE. A subject that looks like one of these needs @latest."""
     found = _NAME.fullmatch(text.strip())
     if found is None:
-        raise ClientError("the schema's name is empty: give a subject, SUBJECT@VERSION or an id")
+        raise ClientError("the schema's name is empty. Specify a subject, SUBJECT@VERSION or an id")
     name, version, message = found[1], found[2], found[3] or ""
     if version is None and (id := id_in(name)) is not None:
         return SchemaName(id, message=message)
     if version not in (None, "latest") and (len(version) > 10 or not 0 < int(version) <= ID_MAX):
-        raise ClientError(f"there is no version {version[:20]}: versions are numbered from 1")
+        raise ClientError(f"there is no version {version[:20]}. Versions are numbered from 1")
     return SchemaName(None, name, None if version in (None, "latest") else int(version), message)
 
 

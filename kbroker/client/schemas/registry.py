@@ -286,7 +286,7 @@ class Registry:
                 return await address.send(method, path, _headers(authorization, has_body=bool(body)), body)
         except TimeoutError:
             raise RegistryDown(
-                f"{where} did not answer within {seconds:g} s; is it hung, or behind a firewall?"
+                f"{where} did not respond within {seconds:g} s. Is it hung, or behind a firewall?"
             ) from None
         except ssl.SSLCertVerificationError as error:
             raise RegistryDown(
@@ -294,15 +294,15 @@ class Registry:
             ) from None
         except ssl.SSLError as error:
             raise RegistryDown(
-                f"TLS with {where} has failed ({error.reason}); if it has no TLS, begin its address with http://"
+                f"TLS with {where} failed ({error.reason}). If it does not use TLS, begin its address with http://"
             ) from None
         except BadResponse as error:
             advice = (
-                "does it want a client certificate?"
+                "Does it require a client certificate?"
                 if endpoint.is_https
-                else "check its port, and whether it needs https://"
+                else "Check its port, and whether it needs https://"
             )
-            raise RegistryDown(f"{where} {error}; {advice}") from None
+            raise RegistryDown(f"{where} {error}. {advice}") from None
         except OSError as error:
             why = (
                 os.strerror(error.errno)
@@ -340,11 +340,11 @@ def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: s
     is_page = response.headers.get(b"content-type", b"").startswith(b"text/html")
     if is_page and (status == 200 or (status == 401 and b"www-authenticate" not in response.headers)):
         raise RegistryDown(
-            f"{endpoint} answers with a web page, as a console does: give the port of the registry, "
-            f"which is {DEFAULT_PORT} by default"
+            f"{endpoint} responded with a web page, so it may be a console. Specify the registry's port, which "
+            f"is {DEFAULT_PORT} by default"
         )
     if status == 401:
-        words = "refuses the login" if has_login else "needs a login"
+        words = "rejected the login" if has_login else "needs a login"
         raise RegistryDown(f"{where} {words}", Cause.REGISTRY_LOGIN_REFUSED)
     try:
         if status == 200:
@@ -352,20 +352,22 @@ def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: s
         error = msgspec.json.decode(response.body, type=_Error)
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         if status == 403:
-            raise RegistryRefusal(f"{where} does not allow this (HTTP status 403)", 403, 403) from None
-        words = f"{endpoint} does not answer as a schema registry (HTTP status {status})"
-        raise RegistryDown(f"{words}; check the scheme, the port and the path of its address") from None
+            raise RegistryRefusal(
+                f"{where} does not allow this request (HTTP status 403)", 403, 403
+            ) from None
+        words = f"{endpoint} does not respond like a schema registry (HTTP status {status})"
+        raise RegistryDown(f"{words}. Check the scheme, the port and the path of its address") from None
     message = error.message[:MESSAGE_CHARACTERS_MAX].rstrip(".")
     if status >= 500:
         raise RegistryDown(f"{where} has failed: {message} (error {error.error_code})")
     if error.error_code == NO_ROUTE and endpoint.path:
-        message = f"{where} has no such route: is its address {endpoint._replace(path='')}, without the path?"
+        message = f"{where} has no such route. Is its address {endpoint._replace(path='')}, without the path?"
     elif error.error_code == NO_SUBJECT and subject:
-        message = f"there is no subject {subject!r}: `kbroker schema list` shows all"
+        message = f"there is no subject {subject!r}. To list the subjects, run `kbroker schema list`"
     elif error.error_code == NO_VERSION and subject:
-        message = f"the subject {subject!r} has no such version: `kbroker schema versions` shows all"
+        message = f"the subject {subject!r} has no such version. To list its versions, run `kbroker schema versions`"
     raise RegistryRefusal(
-        message or f"{where} refuses this (error {error.error_code})", status, error.error_code
+        message or f"{where} rejected the request (error {error.error_code})", status, error.error_code
     )
 
 

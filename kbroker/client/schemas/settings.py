@@ -79,7 +79,7 @@ def registry_settings(
     if not user_info and option(TOKEN_SOURCE).upper() == INHERIT_TOKEN:
         inherits = settings.sasl is not None and settings.sasl.tokens is not None
     if not re.fullmatch(r"[!-~]*", option(TOKEN)):
-        raise ClientError(f"{TOKEN} has a space or a character beyond ASCII: give the token alone")
+        raise ClientError(f"{TOKEN} contains a space or a non-ASCII character. Specify only the token")
     login = next((login for _, login in parsed if login), None)
     inherits = inherits and login is None
     login = login or (None if inherits else _login_of(user_info or option(USER_INFO)))
@@ -90,7 +90,7 @@ def registry_settings(
 def _endpoint_of(text: str, by: str, *, may_be_secret: bool) -> tuple[Endpoint, Login | None]:
     if not text:
         raise ClientError(
-            f"{by} is empty: give an address such as http://localhost:{DEFAULT_PORT}, or leave it out"
+            f"{by} is empty. Specify an address such as http://localhost:{DEFAULT_PORT}, or omit it"
         )
     has_scheme = "://" in text
     try:
@@ -104,8 +104,8 @@ def _endpoint_of(text: str, by: str, *, may_be_secret: bool) -> tuple[Endpoint, 
     if not is_address or port == 0 or not re.fullmatch(r"[\w.:-]+", host):
         shown = "it" if may_be_secret else repr(text[:100])
         raise ClientError(
-            f"{by}: {shown} is not of the form http://HOST:PORT or https://HOST; "
-            "a login in it stands as USER:PASSWORD@ before the host, with %-escapes"
+            f"{by}: {shown} is not of the form http://HOST:PORT or https://HOST. To include a login, put "
+            "USER:PASSWORD@ before the host, with %-escapes"
         )
     is_https = parts.scheme == "https"
     port = port or (443 if is_https else 80 if has_scheme else DEFAULT_PORT)
@@ -117,7 +117,7 @@ def _login_of(user_info: str) -> Login | None:
     user, colon, password = user_info.partition(":")
     if user_info and not colon:
         raise ClientError(
-            f"the login for the schema registry has no colon: write it as USER:PASSWORD, or as {INHERIT}"
+            f"the login for the schema registry has no colon. Write it as USER:PASSWORD, or as {INHERIT}"
         )
     return (user, password) if user_info else None
 

@@ -141,7 +141,10 @@ def test_json_is_read_as_editors_save_it(cli, broker, topic, encoding):
             'each header must have a name and a string value, as in {"headers": {"name": "1"}}',
         ),
         (b'{"headers": [{"key": "n", "value": "1"}]}\n', "each header must have a name and a string value"),
-        (b'{"value": "x", "partition": 9}\n', "line 1 cannot be sent: topic {} has no partition 9: it has 3"),
+        (
+            b'{"value": "x", "partition": 9}\n',
+            "line 1 cannot be sent: topic {} has no partition 9 (its partition count is 3)",
+        ),
         (
             b'{\n  "value": "x"\n}\n',
             "the object continues on the next line. To put each object on one line, run `jq -c . FILE`",
