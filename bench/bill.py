@@ -76,7 +76,7 @@ class Load(NamedTuple):
 
 
 LOADS = {
-    "medium": Load("100 partitions, 1 MB/s in all", 100, 3, 200_000, 1000),
+    "medium": Load("100 partitions, 1 MB/s in total", 100, 3, 200_000, 1000),
     "large": Load("100 partitions, 1 MB/s each", 100, 60, 1_000_000, 10_000),
     "slow": Load("1,000 partitions, 1 kB a minute each", 1000, 1, 1000, 10),
 }
@@ -85,7 +85,7 @@ TEN = Load("10 partitions", 10, 1, 1000, 10)
 AGES: dict[str, Callable[[int], int]] = {
     "timely": lambda minute: 0,
     "two hours late": lambda minute: 2 * HOUR,
-    "a backfill of a day each minute": lambda minute: (2 * DAY - minute) * DAY,
+    "backfilling one day per minute": lambda minute: (2 * DAY - minute) * DAY,
 }
 
 
@@ -308,7 +308,7 @@ def tables(usages: dict[str, Usage], by_age: dict[str, float]) -> dict[str, str]
 
     counts: dict[str, Callable[[Usage], str]] = {
         "records produced, GiB": lambda each: _rounded(each.produced_bytes / GIB),
-        "uploads of each byte": lambda each: f"{each.record_bytes / each.produced_bytes:.2f}",
+        "uploads per byte": lambda each: f"{each.record_bytes / each.produced_bytes:.2f}",
         "uploaded, GiB": lambda each: _rounded(each.uploaded_bytes / GIB),
         "read back, GiB": lambda each: _rounded(each.read_bytes / GIB),
         "writes and listings, millions": lambda each: _rounded(each.writes / 1e6),
@@ -320,29 +320,31 @@ def tables(usages: dict[str, Usage], by_age: dict[str, float]) -> dict[str, str]
         "requests": lambda each: _rounded(each.request_dollars),
         "live objects": lambda each: _rounded(each.live_bytes / GIB * PER_GIB_MONTH[first]),
         "soft-deleted objects": lambda each: _rounded(each.soft_deleted_bytes / GIB * PER_GIB_MONTH[first]),
-        f"**{first} in all**": lambda each: f"**{_rounded(each.dollars(first))}**",
-        "**S3 in all**": lambda each: f"**{_rounded(each.dollars('S3'))}**",
-        "more through a NAT gateway": lambda each: _rounded(
+        f"**{first} total**": lambda each: f"**{_rounded(each.dollars(first))}**",
+        "**S3 total**": lambda each: f"**{_rounded(each.dollars('S3'))}**",
+        "extra cost with a NAT gateway": lambda each: _rounded(
             (each.uploaded_bytes + each.read_bytes) / GIB * NAT_PER_GIB
         ),
     }
     ages = [[name, _rounded(count), f"{count / by_age['timely']:.2f}"] for name, count in by_age.items()]
     return {
-        "dollars": by_load("US dollars a month", dollars),
-        "google": by_load("US dollars a month", {k: v for k, v in dollars.items() if "S3" not in k}),
-        "counts": by_load("in a month", counts),
-        "timestamps": _table(["timestamps", "requests in a month", "ratio"], ages),
+        "dollars": by_load("US dollars per month", dollars),
+        "google": by_load("US dollars per month", {k: v for k, v in dollars.items() if "S3" not in k}),
+        "counts": by_load("per month", counts),
+        "timestamps": _table(["timestamps", "requests per month", "ratio"], ages),
     }
 
 
 def main(argv: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.bill", description=__doc__)
     parser.add_argument("--only", nargs="*", choices=LOADS, default=list(LOADS), help="the loads to count")
-    parser.add_argument("--retention-days", type=int, default=RETENTION_DAYS, help="fewer take less time")
+    parser.add_argument(
+        "--retention-days", type=int, default=RETENTION_DAYS, help="retention in days (fewer days run faster)"
+    )
     parser.add_argument("--write", action="store_true", help="put the tables into the manual")
     asked = parser.parse_args(argv)
     if asked.write and (asked.only, asked.retention_days) != (list(LOADS), RETENTION_DAYS):
-        parser.error("the page has all loads, with the default retention: leave out the other options")
+        parser.error("--write requires all loads and the default retention. Omit the other options")
     usages = {LOADS[name].title: usage_of(LOADS[name], asked.retention_days) for name in asked.only}
     by_age = requests_by_age(DAY)
     found = tables(usages, by_age)

@@ -23,7 +23,7 @@ def files(result: Result, root: Path = ROOT) -> dict[str, str]:
     placed = {block for page in pages.values() for block in text.block_names(page)}
     if missing := [name for name in text.blocks(result) if name not in placed]:
         raise ValueError(
-            f"no page has the blocks {', '.join(missing)}: add <!--bench:NAME--> and <!--/bench-->"
+            f"no page has the blocks {', '.join(missing)}. Add <!--bench:NAME--> and <!--/bench-->"
         )
     filled = {name: text.filled(page, result) for name, page in pages.items()}
     return {STORED: result.as_json(), CHART: chart.drawn(result), **filled}
@@ -31,12 +31,18 @@ def files(result: Result, root: Path = ROOT) -> dict[str, str]:
 
 def main(argv: list[str], root: Path = ROOT) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.page", description=__doc__)
-    parser.add_argument("result", nargs="?", type=Path, default=root / STORED, help=f"of that run ({STORED})")
+    parser.add_argument(
+        "result",
+        nargs="?",
+        type=Path,
+        default=root / STORED,
+        help=f"the run's result file (default: {STORED})",
+    )
     path = parser.parse_args(argv).result
     try:
         result = Result.from_json(path.read_text(encoding="utf-8"))
     except (OSError, ValueError, KeyError, TypeError) as error:
-        parser.error(f"{path} is no result of `make bench ARGS=--page`: {error!r}")
+        parser.error(f"{path} is not a result of `make bench ARGS=--page`: {error!r}")
     try:
         written = files(result, root)
     except ValueError as error:
@@ -47,10 +53,10 @@ def main(argv: list[str], root: Path = ROOT) -> int:
     if result.method.trial:
         print(f"do not publish this trial: {'; '.join(result.method.trial)}", file=sys.stderr)
     if any(NO_RESULT in block for block in text.blocks(result).values()):
-        print(f"some cells say '{NO_RESULT}': the run's output has the reasons", file=sys.stderr)
+        print(f"some cells say '{NO_RESULT}'. See the run's output for the reasons", file=sys.stderr)
     loads = (load for step in plan.STEPS for load in step.loads)
     if missing := [load.title for load in loads if not result.has_attempted(load.brokers, load.figures)]:
-        print(f"the run left out all or part of: {', '.join(missing)}", file=sys.stderr)
+        print(f"the run skipped all or part of: {', '.join(missing)}", file=sys.stderr)
     return 0
 
 

@@ -46,7 +46,7 @@ def drawn(result: Result) -> str:
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" '
         'role="img" font-family="Helvetica, Arial, sans-serif" font-size="13">',
-        "<title>kbroker beside Apache Kafka: the factor by which one is better in each row</title>",
+        "<title>kbroker compared with Apache Kafka: the factor by which one is better in each row</title>",
         f"<style>@media (prefers-color-scheme:dark){{{dark}}}</style>",
         f'<rect width="{WIDTH}" height="{height}" rx="6" {_paint("paper")}/>',
         *_frame(y, trial=bool(result.method.trial)),
@@ -80,7 +80,7 @@ def _bar(y: int, value: lines.Verdict | str, *, synced: bool) -> list[str]:
     label, apart = value.factor, max(value.times, lines.LEVEL)
     end = MIDDLE + side * _length(min(apart, FACTOR_MAX))
     point = side * BAR * (apart > FACTOR_MAX)
-    shape = _shape(MIDDLE, end, y, "ink" if label == "level" else colour, point=point, synced=synced)
+    shape = _shape(MIDDLE, end, y, "ink" if value.word == "level" else colour, point=point, synced=synced)
     return [shape, _label(end + point, y, side, label)]
 
 

@@ -26,7 +26,7 @@ class Verdict(NamedTuple):
     def factor(self) -> str:
         """The distance, in the same words for a won and a lost row."""
         if self.word == "level":
-            return self.word
+            return "within noise"
         digits = 2 if self.times < 2 else 1 if self.times < 100 else 0
         return "far" if self.times == math.inf else f"{self.times:.{digits}f}x"
 
@@ -63,11 +63,11 @@ def spread(rounds: Sequence[float]) -> float:
 # The tables beside Kafka, by the name of their block, with their titles in the chart.
 COMPARED = {
     "start": (
-        "Start and memory",
+        "Startup and memory",
         (
-            Line("start to the first acknowledged record", "start"),
-            Line("memory after the start", "idle"),
-            Line("memory of an idle connection", "connection_kb"),
+            Line("startup to first acknowledged record", "start"),
+            Line("memory after startup", "idle"),
+            Line("memory per idle connection", "connection_kb"),
         ),
     ),
     "requests": (
@@ -117,7 +117,7 @@ ALONE = {
         Line("full speed", "keyed3_full"),
         Line("2,000 records/s: median", "keyed3_2k_p50"),
         Line("2,000 records/s: CPU of all three brokers", "keyed3_2k_cpu_sum"),
-        Line("2,000 records/s: disk writes of each broker", "keyed3_2k_writes"),
+        Line("2,000 records/s: disk writes per broker", "keyed3_2k_writes"),
         Line("10,000 records/s: median", "keyed3_10k_p50"),
         Line("10,000 records/s: 99th percentile", "keyed3_10k_p99"),
         Line("secured, full speed", "deployed3_full"),
@@ -127,13 +127,11 @@ ALONE = {
     "failover": (Line("median", "failover"), Line("worst", "failover_worst")),
     "silence": (Line("median", "failover_silent"), Line("worst", "failover_silent_worst")),
     "wide": (
-        Line("a first record in each partition", "wide_first"),
-        Line("a later record in each", "wide_later"),
-        Line("the controller is killed, until all partitions serve", "failover_many"),
-        Line("that broker starts, until all replicas are in sync", "wide_restart"),
-        Line(
-            "memory for each partition with a record, on a single broker without fsync", "partition_used_kb"
-        ),
+        Line("first record in each partition", "wide_first"),
+        Line("later record in each partition", "wide_later"),
+        Line("from killing the controller until all partitions are available", "failover_many"),
+        Line("from restarting that broker until all replicas are in sync", "wide_restart"),
+        Line("memory per partition with a record, on a single broker without fsync", "partition_used_kb"),
     ),
 }
 
@@ -154,13 +152,13 @@ MANY_BROKERS = {
     "CPU of the idle controller": "controller_cpu",
     "memory of a broker": "memory",
     "memory of the controller": "controller_memory",
-    "a rack is lost, until all partitions take records": "pause",
+    "from losing a rack until all partitions accept records": "pause",
 }
 DISK = (Line("synced appends of 64 KiB", "bare_produce"),)
 
 README = (
-    Line("start to the first acknowledged record", "start"),
-    Line("memory after the start", "idle"),
+    Line("startup to first acknowledged record", "start"),
+    Line("memory after startup", "idle"),
     Line("records with keys in 100 partitions", "keyed1_full"),
     Line("small requests on 16 connections", "sync16"),
     Line("small requests on one connection", "sync1"),

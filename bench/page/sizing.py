@@ -45,7 +45,7 @@ COSTS = {
 GKE_LOADS = (
     (Line("5,000/s in 1,000 partitions, one replica", "keyed1_wide"), 5_000),
     (Line("10,000/s in 100 partitions, secured, three replicas", "deployed3_10k"), 10_000),
-    (Line("{:g} MB/s, likewise", "deployed3_full"), 0),
+    (Line("{:g} MB/s, same configuration", "deployed3_full"), 0),
 )
 
 

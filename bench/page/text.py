@@ -17,7 +17,10 @@ NOT_MEASURED = "The run did not measure this."
 SHOWN_SPREAD = 1.25
 COLUMNS = {KBROKER: "kbroker", UNCOMPILED: "uncompiled", UNSYNCED: "without fsync"}
 SYNCED_HEADING = "Kafka with fsync"
-_BRACKETS = " Its brackets compare kbroker with it, and all others compare with Kafka's default."
+_BRACKETS = (
+    " The notes in parentheses in that column compare kbroker with this configuration. All other notes "
+    "compare it with Kafka's default configuration."
+)
 
 
 def filled(page: str, result: Result) -> str:
@@ -26,7 +29,7 @@ def filled(page: str, result: Result) -> str:
 
     def block(match: re.Match[str]) -> str:
         if match[1] not in found:
-            raise ValueError(f"there is no block {match[1]}: choose of {', '.join(found)}")
+            raise ValueError(f"there is no block {match[1]}. Choose from {', '.join(found)}")
         content = f"\n{found[match[1]]}\n\n" if found[match[1]] else ""
         return f"<!--bench:{match[1]}-->\n{content}<!--/bench-->"
 
@@ -89,8 +92,9 @@ def _kafka(result: Result) -> str:
 def _synced(result: Result, more: str = "") -> str:
     """Explain the column of the Kafka that syncs, if the run has it."""
     return (
-        f'"{SYNCED_HEADING}" has `log.flush.interval.messages=1`, so it promises what kbroker does. Few run Kafka so, '
-        f"since it relies on replication instead.\nThat column has only rows in which syncing matters.{more}"
+        f'"{SYNCED_HEADING}" sets `log.flush.interval.messages=1`, which gives the same durability '
+        "guarantee as kbroker. This setting is uncommon, because Kafka relies on replication instead.\n"
+        f"That column is filled in only for rows that fsync affects.{more}"
     ) * (KAFKA_SYNCED in result.gaps)
 
 
@@ -104,7 +108,8 @@ def _distance(result: Result) -> str:
     ]
     return _paragraphs(
         _table(["", "unit", _kafka(result), COLUMNS[KBROKER]], table, words=2) * bool(table),
-        f"Left out for lack of CPU: {', '.join(line.name for line in left_out)}." * bool(left_out),
+        f"Omitted because the machine ran out of CPU: {', '.join(line.name for line in left_out)}."
+        * bool(left_out),
     )
 
 
@@ -120,9 +125,10 @@ def _many_brokers(result: Result) -> str:
         "in three racks and with 100 replicas on "
         "each broker. Memory is the resident set size.",
         _table(["", "unit", *(f"{size} brokers" for size in CLUSTER_SIZES)], table, words=2),
-        "The lost rack holds the controller, and closes no connection, as after a power cut. So the pause is mostly "
-        "[the session time-out](reference/performance.md#a-silent-leader). For the rack's other brokers the session begins "
-        "anew when a controller is elected, so three brokers pause least.",
+        "The lost rack contains the controller and does not close its connections, as in a power cut. The "
+        "pause is therefore mostly [the session timeout](reference/performance.md#a-silent-leader). The "
+        "session timeouts of the rack's other brokers restart when a new controller is elected, so a "
+        "three-broker cluster has the shortest pause.",
     ) * bool(table)
 
 
@@ -137,7 +143,7 @@ def _control(result: Result) -> str:
         for line in lines.CONTROLLED
         if (ours := _figure(line, result, KBROKER))
     ]
-    return _table(["99th percentile, ms", "kbroker", "the control"], table, words=1)
+    return _table(["99th percentile, ms", "kbroker", "control"], table, words=1)
 
 
 def _summary(result: Result) -> str:
@@ -145,14 +151,15 @@ def _summary(result: Result) -> str:
     found = (line.verdict(result, KBROKER) for _, some in lines.COMPARED.values() for line in some)
     words = [each.word for each in found if each is not None]
     return (
-        f"Of the {len(words)} rows that compare the brokers' defaults, kbroker is better in {words.count('better')}, "
-        f"worse in {words.count('worse')}, and level in {words.count('level')}."
+        f"Of the {len(words)} rows that compare the brokers' defaults, kbroker is better in "
+        f"{words.count('better')}, worse in {words.count('worse')}, and within noise in "
+        f"{words.count('level')}."
     )
 
 
 def _capacities(result: Result) -> str:
-    small_disk = f"at most, on a disk of {sizing.SMALL_DISK_MIB_S} MiB/s"
-    headings = ["MB/s", "at most, for one core", "disk throughput to provision", small_disk]
+    small_disk = f"maximum on a {sizing.SMALL_DISK_MIB_S} MiB/s disk"
+    headings = ["MB/s", "maximum per core", "disk throughput to provision", small_disk]
     return _table(headings, sizing.capacities(result), words=1)
 
 
@@ -165,19 +172,19 @@ def _costs(result: Result) -> str:
     headings = [
         "records with keys",
         "CPU, % of a core",
-        "disk writes a second",
-        "bytes written for each byte",
+        "disk writes per second",
+        "bytes written per byte produced",
     ]
     return _table(headings, table, words=1)
 
 
 def _gke(result: Result) -> str:
     headings = [
-        "records of 1 KiB with keys, for each broker",
+        "1 KiB records with keys, per broker",
         "CPUs and memory",
         "disk limits",
-        "smallest `standard-rwo` with those",
-        "space for each day",
+        "smallest `standard-rwo` with these limits",
+        "disk space per day",
     ]
     return _table(headings, sizing.on_gke(result), words=3)
 
@@ -185,34 +192,37 @@ def _gke(result: Result) -> str:
 def _method(result: Result) -> str:
     m = result.method
     keyed_bytes = f" and {m.keyed_bytes_min >> 20} MiB" if m.keyed_bytes_min else ""
-    kafka = "Each Kafka" if KAFKA_SYNCED in result.gaps else "Kafka"
+    kafka = "Each Kafka configuration" if KAFKA_SYNCED in result.gaps else "Kafka"
     shorter = "".join(f" A round {words} lasts {seconds:g} s." for words, seconds in m.shorter_s.items())
-    once = " The memory for each partition has one round." * (
+    once = " Memory per partition was measured in one round." * (
         len(result.rounds(KBROKER, "partition_used_kb")) == 1 < m.rounds
     )
     facts = {
         "Run": f"{m.date}: kbroker {m.version} at revision {m.revision} on {m.python}; "
         f"Apache Kafka {m.kafka} on {m.java}.",
         "Machine": f"{m.cpu}, {m.memory}, {m.system}, {m.file_system}."
-        + " The bench touched all free memory beforehand, since a VM's first access is slow."
+        + " The benchmark touched all free memory beforehand, because the first access to memory is "
+        "slow in a VM."
         * m.memory_touched
         + (
-            f" Other processes and the kernel took {max(0, 100 * m.others_share):.0f} % of the CPU during the "
-            "rows of large batches and small requests."
+            f" Other processes and the kernel used {max(0, 100 * m.others_share):.0f} % of the CPU during "
+            "the large-batch and small-request benchmarks."
             if m.others_share is not None
             else ""
         ),
-        "Lengths": f"A figure is the median of {_rounds(m.rounds)}. A round of latency lasts {m.latency_s:g} s, one "
-        f"with keys at least {m.keyed_s_min:g} s{keyed_bytes}, and the others at most {m.seconds:g} s.{shorter} "
-        f"There are {m.kills} kills and {m.silences} SIGSTOPs.{once}",
-        "Warming": f"{kafka} gets {m.kafka_warm_s:g} s of load first, and {m.kafka_keyed_warm_s:g} s before rows with "
-        f"keys. It may still gain after that. kbroker gets at most {m.kbroker_warm_s:g} s.",
+        "Duration": f"Each figure is the median of {_rounds(m.rounds)}. A latency round lasts {m.latency_s:g} "
+        f"s, a round with keyed records at least {m.keyed_s_min:g} s{keyed_bytes}, and the others "
+        f"at most {m.seconds:g} s.{shorter} The failover benchmarks use {m.kills} kills and "
+        f"{m.silences} SIGSTOPs.{once}",
+        "Warm-up": f"{kafka} is warmed up with {m.kafka_warm_s:g} s of load, and with {m.kafka_keyed_warm_s:g} "
+        "s before the benchmarks with keyed records. It may still get faster after that. kbroker "
+        f"is warmed up for at most {m.kbroker_warm_s:g} s.",
     }
     if spreads := sorted(_spreads(result)):
         facts["Spread"] = (
-            f"The highest round of a figure is typically {spreads[len(spreads) // 2]:.2f} times the lowest, "
-            f"and at most {spreads[-1]:.1f} times."
-            + f' That leaves out "{SYNCED_HEADING}", which some loads overload.'
+            f"For each figure, the highest round is typically {spreads[len(spreads) // 2]:.2f} times the "
+            f"lowest, and at most {spreads[-1]:.1f} times."
+            + f' This excludes "{SYNCED_HEADING}", which is overloaded by some workloads.'
             * (KAFKA_SYNCED in result.gaps)
         )
     return "\n".join(f"- **{name}.** {text}" for name, text in facts.items())
@@ -257,7 +267,7 @@ def _number(line: Line, value: float | str | None) -> str:
 def _verdict(verdict: lines.Verdict | None, subject: str = "") -> str:
     if verdict is None:
         return ""
-    return " (level)" if verdict.word == "level" else f" ({subject}{verdict.factor} {verdict.word})"
+    return " (within noise)" if verdict.word == "level" else f" ({subject}{verdict.factor} {verdict.word})"
 
 
 def _table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, words: int) -> str:

@@ -226,8 +226,8 @@ def test_the_rate_of_each_kind_of_kbroker_stands_beside_kafkas():
     "kafka, ours, cell",
     [
         ([100, 100, 101], [106, 107, 107], "107 (1.07x better)"),
-        ([85, 100, 101], [102, 107, 120], "107 (level)"),
-        ([100, 100, 101], [99, 300, 300], "300 <sub>99-300</sub> (level)"),
+        ([85, 100, 101], [102, 107, 120], "107 (within noise)"),
+        ([100, 100, 101], [99, 300, 300], "300 <sub>99-300</sub> (within noise)"),
         ([100, 100, 101], [2, 50, 50], "50 <sub>2-50</sub> (2.0x worse)"),
     ],
 )
@@ -239,12 +239,17 @@ def test_a_row_is_level_within_the_spread_of_its_rounds(kafka, ours, cell):
 
 @pytest.mark.parametrize(
     "ours, cell",
-    [(30, "30 (10.0x better)"), (310, "310 (level)"), (290, "290 (level)"), (330, "330 (1.10x worse)")],
+    [
+        (30, "30 (10.0x better)"),
+        (310, "310 (within noise)"),
+        (290, "290 (within noise)"),
+        (330, "330 (1.10x worse)"),
+    ],
 )
 def test_less_memory_is_better(ours, cell):
     result = result_with({"idle": 300}, {"idle": ours})
 
-    assert [f"| memory after the start | MB | 300 | {cell} |"] == rows(result, "start")
+    assert [f"| memory after startup | MB | 300 | {cell} |"] == rows(result, "start")
 
 
 @pytest.mark.parametrize(
@@ -265,14 +270,14 @@ def test_a_row_is_lost_also_if_kafkas_figure_is_zero():
         {"keyed1_10k_writes": 0}, {"keyed1_10k_writes": 900}, unsynced={"keyed1_10k_writes": 0}
     )
 
-    assert rows(result, "keyed")[0].endswith("| 0 | 900 (far worse) | 0 (level) |")
+    assert rows(result, "keyed")[0].endswith("| 0 | 900 (far worse) | 0 (within noise) |")
     assert 1 == chart.drawn(result).count("lost lost-line")
 
 
 def test_a_growth_of_memory_below_zero_is_no_figure():
     result = result_with({"connection_kb": -1.4}, {"connection_kb": 2.9})
 
-    assert ["| memory of an idle connection | KB | within the noise | 2.90 |"] == rows(result, "start")
+    assert ["| memory per idle connection | KB | within the noise | 2.90 |"] == rows(result, "start")
 
 
 def test_the_kafka_that_syncs_has_the_last_column_and_changes_no_other_verdict():
@@ -282,7 +287,7 @@ def test_the_kafka_that_syncs_has_the_last_column_and_changes_no_other_verdict()
     assert [
         "| | unit | Apache Kafka 4.4 | kbroker | Kafka with fsync |",
         "|---|---|--:|--:|--:|",
-        "| fetch | MB/s | 100 | 100 (level) | |",
+        "| fetch | MB/s | 100 | 100 (within noise) | |",
         "| round trips, 1 connection | requests/s | 9,000 | 3,000 (3.0x worse) | 1,500 (kbroker 2.0x better) |",
     ] == text.blocks(result)["requests"].splitlines()
     assert text.blocks(result)["summary"].endswith(text.blocks(plain)["summary"])
@@ -291,8 +296,8 @@ def test_the_kafka_that_syncs_has_the_last_column_and_changes_no_other_verdict()
 
 @pytest.mark.parametrize("block", ["readme", "summary"])
 def test_the_column_of_the_kafka_that_syncs_is_explained_only_if_the_run_has_it(block):
-    assert "Few run Kafka so" in text.blocks(WHOLE)[block]
-    assert "Few run Kafka so" not in text.blocks(result_with({"sync1": 2}, {"sync1": 1}))[block]
+    assert "This setting is uncommon" in text.blocks(WHOLE)[block]
+    assert "This setting is uncommon" not in text.blocks(result_with({"sync1": 2}, {"sync1": 1}))[block]
 
 
 def test_each_cluster_size_has_a_column_and_one_that_failed_says_so():
@@ -313,7 +318,7 @@ def test_a_row_of_distance_is_left_out_if_either_broker_lacks_cpu(busy):
     assert [
         "| end to end at 70 ms | ms | 180.0 | 180.0 |",
         "",
-        "Left out for lack of CPU: end to end at 2 ms.",
+        "Omitted because the machine ran out of CPU: end to end at 2 ms.",
     ] == rows(result, "distance")
 
 
@@ -330,7 +335,7 @@ def test_the_summary_counts_the_lost_rows_of_the_defaults():
     ours = {"produce": 50, "sync1": 50, "sync16": 101, "idle": 50}
 
     assert (
-        "better in 1, worse in 2, and level in 1."
+        "better in 1, worse in 2, and within noise in 1."
         in text.blocks(result_with(kafka, ours, unsynced={"fetch": 200}))["summary"]
     )
 
@@ -353,7 +358,7 @@ def test_a_disk_of_gke_is_as_large_as_its_throughput_or_its_writes_need(full, wr
         {}, {"deployed3_full": full, "deployed3_full_cpu": 70, "deployed3_full_writes": writes}
     )
 
-    assert [f"| {full // 2} MB/s, likewise | 2 and 4 GiB | {cells} |"] == rows(result, "gke")
+    assert [f"| {full // 2} MB/s, same configuration | 2 and 4 GiB | {cells} |"] == rows(result, "gke")
 
 
 def test_the_readme_adds_the_worst_row_of_all_tables_and_shows_no_ranges():
@@ -444,13 +449,13 @@ def test_the_command_names_the_loads_that_a_run_has_left_out(clone, capsys):
 
     command.main([str(clone / "run.json")], clone)
 
-    assert "the run left out all or part of: many-brokers\n" == capsys.readouterr().err
+    assert "the run skipped all or part of: many-brokers\n" == capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     "name, content, message",
     [
-        ("run.json", '{"facts": {}}', "is no result of `make bench ARGS=--page`"),
+        ("run.json", '{"facts": {}}', "is not a result of `make bench ARGS=--page`"),
         ("README.md", "", "no page has the blocks start, "),
         ("docs/sizing.md", "<!--bench:strat-->\n<!--/bench-->", "there is no block strat"),
     ],
