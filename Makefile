@@ -213,7 +213,7 @@ kubernetes: $(DEV_STAMP)  ## test the Helm chart on a real Kubernetes cluster (s
 	$(PYTEST) tests/kubernetes $(SELECTED) -rfEs -n 2 --dist loadgroup $(PYTEST_ARGS)
 
 gke:  ## deploy to Google Kubernetes Engine, after showing the commands and their cost (ARGS=--help; helm/gke/README.md)
-	@test -n "$(PYTHON)" || { echo 'this needs Python 3.11 or newer; install one and say: make PYTHON=/path/to/python3' >&2; exit 1; }
+	@test -n "$(PYTHON)" || { echo 'make gke needs Python 3.11 or newer. Install it, and then run `make PYTHON=/path/to/python3`' >&2; exit 1; }
 	@exec $(PYTHON) -m tools.gke $(ARGS)
 
 dist: $(DEV_STAMP)  ## build the sdist, the wheels and the chart in dist/, and test each outside the clone
@@ -381,14 +381,14 @@ drivers: jars $(DEV_STAMP)
 
 $(VENV)/.made:
 	@echo 'installing into $(VENV) (first run only, about 30 seconds)'
-	@test -n "$(PYTHON)" || { echo 'kbroker needs Python 3.11 or newer; install one and say: make PYTHON=/path/to/python3' >&2; exit 1; }
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo 'kbroker needs Python 3.11 or newer; $(PYTHON) is older' >&2; exit 1; }
+	@test -n "$(PYTHON)" || { echo 'kbroker needs Python 3.11 or newer. Install it, and then run `make PYTHON=/path/to/python3`' >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo 'kbroker needs Python 3.11 or newer, but $(PYTHON) is older' >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 		if [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null; then \
 			echo 'installing python3-venv'; \
 			{ apt-get install -qq -y python3-venv || { apt-get update -qq && apt-get install -qq -y python3-venv; }; } >/dev/null; \
 		else \
-			echo 'Python cannot make virtual environments here; run: sudo apt-get install -y python3-venv' >&2; exit 1; \
+			echo 'Python cannot create virtual environments here. Run `sudo apt-get install -y python3-venv`' >&2; exit 1; \
 		fi; }
 	@# a half-made or foreign environment is made anew, a working one is kept
 	@$(BIN)/python -m pip --version >/dev/null 2>&1 || { echo '$(PYTHON) -m venv $(VENV)'; $(PYTHON) -m venv --clear $(VENV); }
@@ -414,7 +414,7 @@ $(DOCS_STAMP): $(RUN_STAMP)
 	@touch $@
 
 $(COMPILED_STAMP): $(DEV_STAMP) packaging/compile.py packaging/compiled-modules.txt $(shell find kbroker -name '*.py')
-	@[ -n "$(CAN_COMPILE)" ] || { echo 'the build needs a C compiler and Python headers: apt-get install gcc python3-dev' >&2; exit 1; }
+	@[ -n "$(CAN_COMPILE)" ] || { echo 'the build needs a C compiler and Python headers. Install them with `apt-get install gcc python3-dev`' >&2; exit 1; }
 	rm -rf $(COMPILED)
 	HATCH_BUILD_HOOK_ENABLE_CUSTOM=true KBROKER_COMPILE_CACHE="$(CURDIR)/.cache/compiling-$(OPTIMIZATION)$(BUILD_SUFFIX)" \
 		KBROKER_COMPILE_OPTIMIZATION=$(OPTIMIZATION) $(BIN)/python -m hatchling build -t wheel -d $(COMPILED)/wheel

@@ -1,4 +1,4 @@
-"""Deploy kbroker to Google Kubernetes Engine, with a public endpoint that demands client certificates.
+"""Deploy kbroker to Google Kubernetes Engine, with a public endpoint that requires client certificates.
 
 A run looks up what the project has, plans the commands for what is missing, shows them with their cost, asks, and runs
 them. It keeps no state of its own, so a second run continues an interrupted one. helm/gke/README.md is its manual.
@@ -204,11 +204,11 @@ def deploy(programs: Programs, given: dict[str, Any], *, dry_run: bool, yes: boo
     if dry_run:
         return
     if found.disabled:
-        confirm("Enable the services, which is free?", yes=yes)
+        confirm("Enable the services (free of charge)?", yes=yes)
         programs.run(plan(setup, found)[0], capture=False)
         setup, found = review(programs, given | {"project": project})
         if found.disabled:
-            raise Stop("Google is still enabling the services: repeat this command in a few minutes")
+            raise Stop("Google is still enabling the services. Repeat this command in a few minutes")
     confirm("Run these commands?", yes=yes)
     home = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config").absolute()
     folder = home / "kbroker" / "gke" / f"{project}-{setup.region}"
@@ -227,7 +227,10 @@ def deploy(programs: Programs, given: dict[str, Any], *, dry_run: bool, yes: boo
             hint += f"\n{STOCKOUT}"
         raise Stop(f"{stop}\n{hint}") from None
     finally:
-        show("kubectl and Helm reach the cluster after:", [["export", f"KUBECONFIG={programs.kubeconfig}"]])
+        show(
+            "To use kubectl and Helm with this cluster, run:",
+            [["export", f"KUBECONFIG={programs.kubeconfig}"]],
+        )
         show_removal(programs, setup)
     print("\nkbroker passed its test inside the cluster. Access from this machine has not been tested.")
     if setup.allow:
@@ -257,9 +260,12 @@ def check_login(programs: Programs, project: str | None) -> str:
     """Check the login, and return the project."""
     core = programs.read(["gcloud", "config", "list", "--quiet"]).get("core", {})
     if not core.get("account"):
-        raise Stop("gcloud is not logged in: run `gcloud auth login`")
+        raise Stop("gcloud is not logged in. Run `gcloud auth login`")
     if not (project := project or core.get("project")):
-        raise Stop('no project is chosen: add ARGS="--project ID", with an ID of `gcloud projects list`')
+        raise Stop(
+            'no project is selected. Add ARGS="--project ID". To see your project IDs, run `gcloud '
+            "projects list`"
+        )
     return project
 
 
@@ -359,8 +365,8 @@ def look_up_cluster(programs: Programs, setup: Setup, *, any_region: bool) -> An
             case [cluster]:
                 raise Stop(explain_status(setup, cluster))
             case _:
-                raise Stop("the project has several clusters named kbroker: choose one with --region")
-    raise Stop("Google is still creating the cluster: repeat this command later")
+                raise Stop("the project has several clusters named kbroker. Choose one with --region")
+    raise Stop("Google is still creating the cluster. Repeat this command later")
 
 
 def explain_status(setup: Setup, cluster: Any) -> str:
@@ -390,7 +396,9 @@ def look_up_release(programs: Programs, setup: Setup, found: Found) -> None:
     if found.status not in ("deployed", "failed"):
         unlock = setup.kubectl(f"delete secret sh.helm.release.v1.kbroker.v{last['revision']}")
         fix = unlock if found.status.startswith("pending") else setup.helm("uninstall kbroker")
-        raise Stop(f"the release is {found.status}. If no Helm works on it any more, run: {shlex.join(fix)}")
+        raise Stop(
+            f"the release is {found.status}. If no Helm command is still running, run: {shlex.join(fix)}"
+        )
     values, *earlier = (
         programs.read(setup.helm(f"get values kbroker --all --revision {each['revision']}"))
         for each in [last, *served[-1:]]
@@ -400,12 +408,13 @@ def look_up_release(programs: Programs, setup: Setup, found: Found) -> None:
     ]
     # Helm would reuse the earlier values, and so undo a change that may be half done.
     if earlier and earlier != [values]:
-        raise Stop(f"the release's last upgrade has failed: repeat it or roll it back, see {CHANGES}")
+        raise Stop(f"the release's last upgrade failed. Repeat it or roll it back. See {CHANGES}")
     access, listener, image = values["externalAccess"], values["listeners"]["external"], values["image"]
     addresses = access["enabled"] and access["service"].get("loadBalancerIPs")
     if not addresses or (listener["protocol"], listener["sslClientAuth"]) != ("SSL", "required"):
         raise Stop(
-            f"the release has no reserved addresses with mutual TLS: manage it with Helm, see {CHANGES}"
+            "the release does not use reserved addresses with mutual TLS. Manage it with Helm instead. See "
+            f"{CHANGES}"
         )
     found.admits_vpc = values["networkPolicy"]["allowExternal"] or not values["networkPolicy"]["enabled"]
     found.settings |= {
@@ -432,10 +441,11 @@ def settle(given: dict[str, Any], found: Found) -> Setup:
         # A wrong image may be why the install failed.
         if found.settings.get(name, wanted) != wanted and (name != "image" or found.has_served):
             change = f"{name.replace('_', ' ')} from {found.settings[name]} to {wanted}"
-            raise Stop(f"this command does not change the {change}: see {page}")
+            raise Stop(f"this command cannot change the {change}. See {page}")
     if len(found.zones) < min(setup.brokers, 3):
         raise Stop(
-            f"{setup.brokers} brokers need three zones, not only {', '.join(found.zones)}: add --brokers 1"
+            f"{setup.brokers} brokers need three zones, but the available zones are only "
+            f"{', '.join(found.zones)}. Add --brokers 1"
         )
     return replace(
         setup, location=setup.location or (setup.region if setup.mode == "autopilot" else found.zones[0])
@@ -480,8 +490,9 @@ def check_quotas(setup: Setup, found: Found) -> list[str]:
         fits = [describe(each) for each in smaller if not found.status and not shortages(each, found)]
         raise Stop(
             f"the quotas of {setup.region} are too small: {short}.\n"
-            + (f"This fits: {fits[0]}\n" if fits else "")
-            + f"Ask for more at https://console.cloud.google.com/iam-admin/quotas?project={setup.project}"
+            + (f"These options fit your quotas: {fits[0]}\n" if fits else "")
+            + "Request higher quotas at "
+            f"https://console.cloud.google.com/iam-admin/quotas?project={setup.project}"
         )
     warnings = [
         f"Google did not report the quota {each}." for each in needs(setup, found) if each not in found.free
@@ -644,7 +655,7 @@ def show(title: str, commands: list[Command]) -> None:
 
 def confirm(question: str, *, yes: bool) -> None:
     if not yes and not sys.stdin.isatty():
-        raise Stop("there is no terminal to ask in: add --yes to run these commands")
+        raise Stop("cannot ask for confirmation without a terminal. Add --yes to run these commands")
     if not yes and input(f"\n{question} [y/N] ").strip().lower() not in ("y", "yes"):
         raise Stop("cancelled")
 
@@ -656,7 +667,7 @@ def matching(pattern: str, expected: str, text: str) -> str:
 
 
 def disk_size(text: str) -> str:
-    size = matching(r"[1-9]\d+(Gi?B?)?", f"a number of GiB from {DISK_GIB_MIN} on", text)
+    size = matching(r"[1-9]\d+(Gi?B?)?", f"a size of at least {DISK_GIB_MIN} GiB", text)
     return f"{size.rstrip('GiB')}Gi"
 
 
@@ -664,7 +675,7 @@ def networks(text: str) -> list[str]:
     try:
         return [str(ipaddress.IPv4Network(each.strip())) for each in text.split(",")]
     except ValueError as error:
-        raise argparse.ArgumentTypeError(f"give IPv4 networks such as 203.0.113.0/24: {error}") from None
+        raise argparse.ArgumentTypeError(f"expected IPv4 networks such as 203.0.113.0/24: {error}") from None
 
 
 def main(argv: list[str], programs: Programs) -> None:
@@ -672,19 +683,43 @@ def main(argv: list[str], programs: Programs) -> None:
         "make gke", usage='make gke ARGS="OPTION..."', description=__doc__.partition("\n")[0]
     )
     add = parser.add_argument
-    add("--project", type=partial(matching, r"[a-z][a-z\d-]+", "a project's ID"), help="default: gcloud's")
-    add("--region", type=partial(matching, r"[a-z]+-[a-z]+\d+", "a region"), help=f"default: {Setup.region}")
-    add("--mode", type=str.lower, choices=list(BOOT_DISK_GB), help=f"default for a new cluster: {Setup.mode}")
-    add("--brokers", type=int, choices=(1, 3, 6, 9), help=f"default: {Setup.brokers}")
-    add("--disk-size", type=disk_size, metavar="GIB", help=f"of each broker; default: {Setup.disk_size}")
-    add("--allow", type=networks, action="extend", metavar="CIDR,...", help="client networks; default: all")
+    add(
+        "--project",
+        type=partial(matching, r"[a-z][a-z\d-]+", "a valid project ID"),
+        help="Google Cloud project ID (default: gcloud's current project)",
+    )
+    add(
+        "--region",
+        type=partial(matching, r"[a-z]+-[a-z]+\d+", "a region"),
+        help=f"Google Cloud region (default: {Setup.region})",
+    )
+    add(
+        "--mode",
+        type=str.lower,
+        choices=list(BOOT_DISK_GB),
+        help=f"GKE mode (default for a new cluster: {Setup.mode})",
+    )
+    add("--brokers", type=int, choices=(1, 3, 6, 9), help=f"number of brokers (default: {Setup.brokers})")
+    add(
+        "--disk-size",
+        type=disk_size,
+        metavar="GIB",
+        help=f"disk size of each broker (default: {Setup.disk_size})",
+    )
+    add(
+        "--allow",
+        type=networks,
+        action="extend",
+        metavar="CIDR,...",
+        help="networks that clients may connect from (default: all)",
+    )
     add(
         "--image",
         type=partial(matching, r"\w[\w.:/-]*:[\w.-]+", "REPOSITORY:TAG"),
-        help="default: built here",
+        help="existing image to deploy (default: build one on this machine)",
     )
-    add("--dry-run", action="store_true", help="check and show, but change nothing")
-    add("--yes", action="store_true", help="do not ask")
+    add("--dry-run", action="store_true", help="run the checks and show the plan without changing anything")
+    add("--yes", action="store_true", help="do not ask for confirmation")
     given = {name: value for name, value in vars(parser.parse_args(argv)).items() if value is not None}
     dry_run, yes = given.pop("dry_run"), given.pop("yes")
     if "allow" in given:

@@ -1,21 +1,21 @@
 # Every value of the chart, with its default. docs/kubernetes.md has examples.
 
-# Number of brokers: 1, or at least 3; over three zones a multiple of 3. Default: 3 for a new release; an upgrade keeps the number.
+# Number of brokers: 1, or at least 3. With three zones, use a multiple of 3. Default: 3 for a new release. An upgrade keeps the current number.
 replicaCount: null
-# The cluster keeps 3, 5 or 7 voters, as far as it has the brokers, and chooses them itself. A majority of them must run.
+# Number of voters: 3, 5 or 7, if there are enough brokers. The cluster chooses the voters. A majority of them must be running.
 voterCount: 3
-# A lower replicaCount first empties the brokers that leave.
+# When you lower replicaCount, replicas are first moved off the brokers that are being removed.
 resizing:
-  balance: true  # even out the replicas after each change of replicaCount, and give the topics of a single broker three
-  waitSeconds: 120  # Helm waits this long for new brokers to be filled; the balance then goes on by itself
-# true: go on with an upgrade that would cost the majority or a partition, or keep a broker from starting.
+  balance: true  # rebalance replicas when replicaCount changes, and raise topics to three replicas when growing from a single broker
+  waitSeconds: 120  # how long Helm waits for replicas to move to new brokers; rebalancing then continues in the background
+# Upgrade even if that would lose the voter majority, make a partition unavailable, or prevent a broker from starting.
 forceUpgrade: false
-# Stops all brokers, and gives each volume a pod without a broker: deploy/FULLNAME-maintenance-N.
+# Stops all brokers, and mounts each volume in a pod without a broker: deploy/FULLNAME-maintenance-N.
 maintenance:
   enabled: false
-  confirm: ""  # only after an upgrade that failed to end a maintenance: the refusal names this word
+  confirm: ""  # needed only after an upgrade failed to end maintenance mode; the error message shows the value to set
 
-# Build an image from docker/Dockerfile and push it to a registry that the nodes reach. The package of a tagged release
+# Build an image from docker/Dockerfile and push it to a registry that the nodes can reach. The package of a tagged release
 # uses that release's image while registry, repository and global.imageRegistry have their defaults.
 image:
   registry: ""
@@ -29,31 +29,31 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 commonLabels: {}
-commonAnnotations: {}  # of all objects, but not of their pods
+commonAnnotations: {}  # added to all objects, but not to their pods
 
-# Broker options of docs/configuration.md, such as `log.retention.hours: 24`. Quote numbers above 2^53.
+# Broker options (see docs/configuration.md), such as `log.retention.hours: 24`. Quote numbers above 2^53.
 overrideConfiguration: {}
 
-# The continuous backup of docs/backup.md. With gs://, s3:// or az:// the brokers run the image `full`: the image's tag with
-# -full behind it, or image.digest, which must then name that one. For an identity of the cloud see serviceAccount.annotations.
-# It also serves tiered storage (a preview): a topic with remote.storage.enable=true keeps its old records only in the bucket.
-# Turn on soft delete or versioning first, and let no lifecycle rule delete live objects.
+# Continuous backup (see docs/backup.md). With gs://, s3:// or az://, the brokers need the `full` image, so -full is appended to
+# the image tag. If you set image.digest, it must refer to the `full` image. For a cloud identity, see serviceAccount.annotations.
+# The bucket is also used for tiered storage (a preview): a topic with remote.storage.enable=true keeps its old records only in the bucket.
+# Turn on soft delete or versioning first, and make sure that no lifecycle rule deletes live objects.
 bucket:
   url: ""  # such as gs://BUCKET/PREFIX; a prefix that no other cluster has used
-  # A new release on empty volumes begins with the backup at this URL. It may stay set: if all volumes are lost again and
-  # `url` holds points, the pods restore nothing, and their log names the values that restore from there.
-  # Tiered records are read from here until they are copied to `url`: keep this prefix until `helm test` passes.
+  # A new release on empty volumes restores the backup at this URL. You can leave it set. If all volumes are lost again and
+  # `url` contains restore points, the pods restore nothing, and log the values to set to restore from `url`.
+  # Tiered records are read from here until they are copied to `url`. Keep this prefix until `helm test` passes.
   restoreFrom: ""
-  restoreAt: ""  # the newest whole point up to this time, such as "2027-01-15T08:00:00Z"; default: the newest
-  existingSecret: ""  # its keys become variables of the brokers: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION...
+  restoreAt: ""  # restore the newest complete point up to this time, such as "2027-01-15T08:00:00Z"; default: the newest
+  existingSecret: ""  # a secret whose keys become the brokers' environment variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION...
 
 logging:
   format: json  # or text
   level: info  # debug, info, warning, error
 
 # protocol is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
-# With TLS, sslClientAuth says whether clients show a certificate: required, requested, none.
-# `certificate` gives one listener another certificate than `tls` does. It is one of:
+# With TLS, sslClientAuth controls whether clients present a certificate: required, requested, none.
+# `certificate` overrides the certificate from `tls` for one listener. It is one of:
 #   {issuerRef: {kind: ClusterIssuer, name: letsencrypt}, extraNames: []}  from cert-manager, for this listener's names only
 #   {existingSecret: NAME}                                                 tls.key and tls.crt; on `client` also ca.crt
 #   {fromAuthority: true}                                                  signed by the chart's authority, or tls.authoritySecret
@@ -68,25 +68,25 @@ listeners:
     certificate: {}
   interbroker:
     protocol: SSL  # mutual TLS on port 9093, or PLAINTEXT on 9095
-    acceptBoth: false  # true while a running cluster changes the protocol
+    acceptBoth: false  # set to true while you change the protocol of a running cluster
 
-# Logins on the listeners with SASL.
+# Authentication on SASL listeners.
 sasl:
-  enabledMechanisms: SCRAM-SHA-512  # any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER: a list, or with commas
+  enabledMechanisms: SCRAM-SHA-512  # any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER, as a list or a comma-separated string
   adminUser: admin  # a super user; provisioning and `helm test` log in with it
   client:
-    users: []  # further names; all get random passwords in the secret FULLNAME-users
-  existingSecret: ""  # instead: a secret with one key for each user, adminUser included, whose value is the password
+    users: []  # additional user names; all users get random passwords in the secret FULLNAME-users
+  existingSecret: ""  # alternatively, a secret with one key for each user, adminUser included, whose value is the password
   oauthbearer:
     jwksEndpointUrl: ""  # the identity provider's public keys
-    jwksSecret: ""  # instead: a secret with them in jwks.json
+    jwksSecret: ""  # alternatively, a secret with the keys in jwks.json
     expectedAudience: ""
     expectedIssuer: ""
     subClaimName: ""  # the claim with the user's name; default: sub
 
 auth:
   authorization: false  # true: a principal may do only what an ACL allows; see provisioning.acls
-  superUsers: []  # such as User:alice, beside the principal of the chart's own clients
+  superUsers: []  # such as User:alice, in addition to the principal of the chart's own clients
   allowEveryoneIfNoAclFound: false
   principalMappingRules: ""  # ssl.principal.mapping.rules, for the names in clients' certificates
 
@@ -98,16 +98,16 @@ service:
 
 externalAccess:
   enabled: false
-  # A new broker starts once its address exists and its certificate names it. After this time its pod fails with the cause,
-  # and tries again. 0: no such check.
+  # A new broker starts once its address exists and its certificate covers that address. After this time, its pod fails with the cause
+  # and tries again. 0 disables the check.
   waitSeconds: 240
-  reachableFromPods: true  # false: only clients outside resolve or reach the addresses, so `helm test` does not insist
+  reachableFromPods: true  # set to false if only external clients can resolve or reach the addresses, so that `helm test` only warns
   service:
     # LoadBalancer        one load balancer for each broker
-    # NodePort            one port of the nodes for each broker
+    # NodePort            one node port for each broker
     # SharedLoadBalancer  one load balancer for all brokers, routed by TLS server name; needs `domain`
     type: LoadBalancer
-    port: 9094  # of the load balancers
+    port: 9094  # the load balancers' port
     # NodePort: the name or address of the nodes; default: the address of the broker's node.
     # Other types: broker N is broker-N.DOMAIN; default: the address of its load balancer.
     domain: ""
@@ -117,12 +117,12 @@ externalAccess:
     loadBalancerClass: ""
     externalTrafficPolicy: Cluster  # Local keeps the clients' addresses, except behind the router
     annotations: {}
-    brokerAnnotations: []  # further ones for the service of each broker, such as its name for external-dns
-  # HAProxy, for SharedLoadBalancer. It reads the server name and holds no key.
+    brokerAnnotations: []  # additional annotations for each broker's service, such as its name for external-dns
+  # HAProxy, for SharedLoadBalancer. It reads the server name and has no private key.
   router:
     image: docker.io/library/haproxy:3.2-alpine  # global.imageRegistry replaces docker.io
     replicaCount: 2
-    maxConnections: 2000  # of each replica
+    maxConnections: 2000  # per replica
     resources:
       requests: {cpu: 50m, memory: 128Mi}
       limits: {memory: 128Mi}
@@ -131,10 +131,10 @@ externalAccess:
     affinity: {}
     topologySpreadConstraints: []
 
-# Certificates of SSL listeners. By default the chart creates an authority, which signs those of brokers and of one client.
+# Certificates of SSL listeners. By default the chart creates a CA, which signs the broker certificates and one client certificate.
 tls:
   authoritySecret: ""  # a secret with tls.key and tls.crt of an authority, in place of the chart's
-  # These two replace the certificate that clients see. Links between brokers always use the authority above.
+  # existingSecret and certManager replace the certificate that clients see. Links between brokers always use the authority above.
   existingSecret: ""  # a secret with tls.key, tls.crt and the authority's ca.crt
   certManager:
     enabled: false
@@ -159,7 +159,7 @@ provisioning:
   # - {user: shop, config: {producer_byte_rate: 1048576}}
   quotas: []
   # These apply to all jobs of the chart, and to `helm test`.
-  deadlineSeconds: 1800  # a hook fails after this time; one that empties or fills brokers gets more
+  deadlineSeconds: 1800  # a hook fails after this time; hooks that move replicas get more time
   podAnnotations: {}  # such as sidecar.istio.io/inject: "false"
   resources:
     requests: {cpu: 50m, memory: 128Mi}
@@ -168,9 +168,9 @@ provisioning:
   tolerations: null
   affinity: {}
 
-# Kubernetes refuses to change these after the install; docs/kubernetes-changes.md says how a volume grows.
+# Kubernetes refuses to change these after the installation. To expand a volume, see docs/kubernetes-changes.md.
 persistence:
-  enabled: true  # false: the records end with the pod
+  enabled: true  # false: records are lost when the pod is deleted
   size: 8Gi
   storageClass: ""  # default: the cluster's default class; "-": no class
   accessModes: [ReadWriteOnce]
@@ -185,11 +185,11 @@ brokerRackAwareness:
   enabled: false
   topologyKey: topology.kubernetes.io/zone
 
-# The placement of brokers. The other pods take nodeSelector, tolerations and affinity.nodeAffinity from here, unless they have
-# their own under schemaRegistry, console, mirror, externalAccess.router or provisioning. There {} or [] means none.
-podAntiAffinityPreset: soft  # brokers on different nodes: soft, hard, or "" for no rule
+# The placement of brokers. The other pods inherit nodeSelector, tolerations and affinity.nodeAffinity from here, unless they have
+# their own under schemaRegistry, console, mirror, externalAccess.router or provisioning. Set {} or [] there to inherit nothing.
+podAntiAffinityPreset: soft  # place brokers on different nodes: soft, hard, or "" for no rule
 affinity: {}  # a podAntiAffinity here replaces the preset
-zoneSpreadPreset: soft  # brokers evenly over the zones: soft, or hard, which insists on three zones for the first three
+zoneSpreadPreset: soft  # spread brokers evenly across zones: soft or hard (the first three brokers must be in three zones)
 topologySpreadConstraints: []  # these replace the preset
 nodeSelector: {}
 tolerations: []
@@ -203,10 +203,10 @@ pdb:
 
 updateStrategy:
   type: RollingUpdate  # OnDelete: a pod changes only when you delete it
-  rollingUpdate: {partition: 0}  # pods with a lower number stay as they are
+  rollingUpdate: {partition: 0}  # pods with a lower number are not updated
 minReadySeconds: 0  # the pause between two pods of a rollout
 
-drainSeconds: 2  # a stopping broker serves this long after it has reported "not ready"
+drainSeconds: 2  # how long a stopping broker keeps serving after it reports "not ready"
 terminationGracePeriodSeconds: 60  # a stopping broker may wait 6 s for its consumers, or 20 s for a last restore point
 
 startupProbe: {periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 1800}  # allows for 30 minutes of recovery and catching up
@@ -231,14 +231,14 @@ serviceAccount:
   name: ""
   annotations: {}
 rbac:
-  create: true  # for the jobs around an upgrade, for `helm test`, and where a broker has to look up its node or its service
+  create: true  # needed by the upgrade jobs, by `helm test`, and by brokers that look up their node or service
 
 networkPolicy:
   enabled: true
-  # false: port 9092 and the schema registry admit only clientsFrom, and pods of the namespace with the label FULLNAME-client: "true".
+  # false: port 9092 and the schema registry accept connections only from clientsFrom, and from pods in the namespace with the label FULLNAME-client: "true".
   allowExternal: true
   clientsFrom: []  # peers as in a NetworkPolicy
-  metricsFrom: []  # peers that reach the admin port; default: all
+  metricsFrom: []  # peers that may connect to the admin port; default: all
 
 metrics:
   serviceMonitor:  # needs the Prometheus Operator, as prometheusRule does
@@ -251,13 +251,13 @@ metrics:
   podMonitoring:  # for Google's Managed Service for Prometheus
     enabled: false
     interval: 30s
-    rules: false  # the alerts too
-    partitions: true  # false: without the four series of each partition's replica, since every sample is billed
+    rules: false  # also install the alert rules
+    partitions: true  # false: omit the four series per partition replica, since every sample is billed
   dashboard:  # a ConfigMap for Grafana's sidecar
     enabled: false
     labels: {grafana_dashboard: "1"}
 
-# The web console of docs/console.md, as the service FULLNAME-console on port 9088.
+# The web console (see docs/console.md), exposed as the service FULLNAME-console on port 9088.
 console:
   enabled: false
   url: ""  # https://HOST of your ingress; default: http://localhost:9088, for `kubectl port-forward`
@@ -270,12 +270,13 @@ console:
   tolerations: null
   affinity: {}
 
-# The schema registry of docs/schema-registry.md, as the service FULLNAME-registry on port 8081.
-# With SASL on listeners.client it serves HTTPS to the brokers' users, and is itself the user schema-registry. Else it admits everybody.
+# The schema registry (see docs/schema-registry.md), exposed as the service FULLNAME-registry on port 8081.
+# With SASL on listeners.client, it serves HTTPS, authenticates the brokers' users, and connects as the user schema-registry.
+# Otherwise, it does not require authentication.
 schemaRegistry:
   enabled: false
-  replicaCount: null  # default: 2, or 1 beside one broker
-  # The Dockerfile's target `full`; the console then runs it too. Default: `image`, with -full behind its tag.
+  replicaCount: null  # default: 2, or 1 with a single broker
+  # An image built from the Dockerfile's `full` target, which the console then uses too. Default: `image`, with -full appended to its tag.
   image:
     repository: ""
     tag: ""
@@ -289,15 +290,15 @@ schemaRegistry:
   affinity: {}
   topologySpreadConstraints: []
 
-# The mirror of docs/mirror.md, as the deployment FULLNAME-mirror. It copies another cluster into this one.
+# The mirror (see docs/mirror.md), run as the deployment FULLNAME-mirror. It copies another cluster into this one.
 mirror:
   enabled: false
-  sourceSecret: ""  # a secret with the key source.properties, and with the certificates that it names
-  topics: []  # shell patterns; default: all but internal ones
+  sourceSecret: ""  # a secret with the key source.properties, and with the certificates that the file refers to
+  topics: []  # shell patterns; default: all except internal topics
   excludeTopics: []
   excludeGroups: []
   since: ""  # begin new copies at this time, such as 7d for a week ago
-  maxRate: null  # megabytes a second
+  maxRate: null  # megabytes per second
   replicationFactor: null  # default: the brokers'
   resources:
     requests: {cpu: 100m, memory: 128Mi}
@@ -311,9 +312,9 @@ extraEnvVars: []
 extraVolumes: []
 extraVolumeMounts: []
 sidecars: []
-# Anything else in a pod's template, by its kind: broker, maintenance, registry, console, mirror, router, preflight, balance, provisioning, test.
+# Patches for any other field of a pod template, by pod kind: broker, maintenance, registry, console, mirror, router, preflight, balance, provisioning, test.
 # Maps are merged, and null removes a field. Lists are merged by `name`, volumeMounts by `mountPath`; others are replaced. For example:
 #   broker: {spec: {dnsConfig: {options: [{name: ndots, value: "2"}]}, containers: [{name: kbroker, stdin: true}]}}
 podPatches: {}
-# More objects of the release, rendered as templates.
+# Additional objects to deploy with the release, rendered as templates.
 extraDeploy: []

@@ -92,7 +92,7 @@ def test_a_shared_load_balancer_routes_by_server_name(cluster, release):
     assert 2 == len({pod["spec"]["nodeName"] for pod in release.get("pods", ROUTERS)["items"]})
 
     with pytest.raises(
-        CommandFailed, match=rf"broker-0\.kafka\.test has no address: point its DNS record at {address}"
+        CommandFailed, match=rf"broker-0\.kafka\.test has no address\. Point its DNS record at {address}"
     ):
         release.test()
     release.upgrade("externalAccess.reachableFromPods=false")

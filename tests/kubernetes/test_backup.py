@@ -43,7 +43,7 @@ def test_wrong_keys_fail_helm_test_and_a_release_that_is_restored_twice_grows_to
     put_secret(release, keys | {"AWS_SECRET_ACCESS_KEY": "wrong"})
     release.install(ANY_DISK, RARE_POINTS, f"bucket.url={URL}-1,bucket.existingSecret=keys")
     notes = release.helm("get", "notes", "kbroker")
-    assert (True, False) == ("is unproven" in notes, "terminationGracePeriodSeconds" in notes)
+    assert (True, False) == ("is not verified" in notes, "terminationGracePeriodSeconds" in notes)
     short = ["--reuse-values", "--set=terminationGracePeriodSeconds=20", "--dry-run=server"]
     assert "Raise terminationGracePeriodSeconds to 32" in release.helm("upgrade", "kbroker", CHART, *short)
     with pytest.raises(CommandFailed, match=r"failed\tbackup\t.*\t.*bucket.existingSecret"):

@@ -264,7 +264,7 @@ def test_a_pod_keeps_the_options_of_its_template_through_upgrades_and_rollbacks(
 def test_another_name_for_running_brokers_is_refused(release):
     release.install(ONE)
 
-    with pytest.raises(CommandFailed, match="set fullnameOverride=kbroker"):
+    with pytest.raises(CommandFailed, match="Set fullnameOverride=kbroker"):
         release.upgrade("fullnameOverride=other")
 
 

@@ -157,7 +157,7 @@ def test_make_gke_continues_a_failed_install_and_kcat_reads_a_record(local_clust
 
     with ThreadPoolExecutor() as background:
         done = background.submit(gke.main, ["--yes", f"--image={IMAGE}"], programs)
-        assert f"check that {addresses[PODS[2]]} of externalAccess" in release.waits_for(PODS[2])
+        assert f"check that {addresses[PODS[2]]} in externalAccess" in release.waits_for(PODS[2])
         assert {} == release.containers()
         for pod, node in release.nodes().items():
             local_cluster.route(addresses[pod], node)

@@ -76,7 +76,7 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
     release.install(quick, chart=RELEASED)
     release.kbroker("produce", "greetings", stdin="hello\n")
     assert "hello\n" == release.kbroker(*group)
-    with pytest.raises(CommandFailed, match="upgrade with replicaCount=1 first"):
+    with pytest.raises(CommandFailed, match="Upgrade with replicaCount=1 first"):
         release.upgrade("replicaCount=3")
     # With this flag, the defaults of the newer values are missing.
     secure = "--set=listeners.client.protocol=SASL_SSL,auth.authorization=true,externalAccess.enabled=true"
@@ -96,7 +96,7 @@ def test_a_release_of_the_first_chart_stays_one_broker_and_grows_to_three_with_i
     release.kbroker("produce", "greetings", stdin="again\n", pod=PODS[1])
     assert "again\n" == release.kbroker(*group, pod=PODS[2])
     assert "hello\nagain\n" == release.kbroker("consume", "greetings", "--stop-at-end", pod=PODS[2])
-    with pytest.raises(CommandFailed, match="changes in three upgrades"):
+    with pytest.raises(CommandFailed, match="requires three upgrades"):
         release.upgrade("listeners.interbroker.protocol=PLAINTEXT")
     with pytest.raises(CommandFailed, match="no broker was stopped: broker 1, 2 cannot be emptied"):
         release.helm("rollback", "kbroker", "2")
@@ -206,7 +206,7 @@ def test_a_second_pod_from_kubectl_scale_refuses_to_serve(release):
 
     release.kubectl("scale", "statefulset", "kbroker", "--replicas=2")
 
-    assert "scale the StatefulSet to 1" in failure_message(release, "kbroker-1")
+    assert "Scale the StatefulSet to 1" in failure_message(release, "kbroker-1")
 
 
 @pytest.mark.long

@@ -89,7 +89,7 @@ def test_the_pod_copies_into_a_secured_broker_cuts_over_and_forces_the_rest_with
 
     release.kubectl("delete", "pod", "--selector=app.kubernetes.io/component=mirror")
     eventually(
-        lambda: "starts again" in release.kubectl("logs", "deploy/kbroker-mirror"),
+        lambda: "will restart" in release.kubectl("logs", "deploy/kbroker-mirror"),
         "a start without the source",
     )
     assert "open for writing: payments" in release.kubectl(*IN_POD, "promote", "--force")

@@ -200,7 +200,7 @@ def test_a_fault_beside_such_files_is_the_only_one_that_is_named(preflight):
         pytest.param(
             "bucket.existingSecret=keys",
             {},
-            "need the secret keys with at least one key: create it",
+            "need the secret keys with at least one key. Create it",
             marks=pytest.mark.long,
         ),
         (f"{SASL},tls.existingSecret=ours", {"ours": {"tls.crt": "-"}}, "secret ours with tls.crt, tls.key"),
@@ -271,4 +271,4 @@ def test_a_pod_whose_options_are_gone_does_not_start_with_the_defaults(job, tmp_
 
     ended = inside("sh", tmp_path / "mnt/shared/config/start.sh", "true", POD_NAME="kbroker-0")
 
-    assert (1, True) == (ended.returncode, "delete the pod" in ended.stderr)
+    assert (1, True) == (ended.returncode, "Delete the pod" in ended.stderr)

@@ -184,7 +184,7 @@ def test_a_patch_merges_maps_and_named_entries_replaces_other_lists_and_removes_
         ("podPatches.broker.containers[0].name=kbroker", "containers.*not allowed"),
         (
             "podPatches.broker.spec.containers[0].name=kafka",
-            "no container kafka: name one of kbroker, prepare",
+            "no container kafka. Use one of kbroker, prepare",
         ),
     ],
 )

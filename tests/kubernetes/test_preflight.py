@@ -97,7 +97,7 @@ def test_pods_or_volumes_of_the_older_name_are_refused_and_the_advice_keeps_all_
 
     only_pods = left_by(earlier, pods=True) | {"persistentvolumeclaims": []}
     refusals = [preflight(today, namespace) for namespace in (only_pods, left_by(earlier))]
-    (advice,) = {re.search(r"set (fullnameOverride=\S+)\.\n", each)[1] for each in refusals}
+    (advice,) = {re.search(r"Set (fullnameOverride=\S+)\.\n", each)[1] for each in refusals}
 
     assert preflight(render(*values, advice, release=name), left_by(earlier, pods=True)) is None
     # Without rbac.create the secrets are rendered, as by the earlier chart.
@@ -120,7 +120,7 @@ def test_the_hook_runs_before_argo_cd_or_an_install_creates_the_brokers():
 def test_one_restored_volume_without_labels_is_refused_unless_the_upgrade_is_forced(preflight):
     namespace = {"pods": [], "persistentvolumeclaims": [{"metadata": {"name": f"data-{LONG[:48]}-2"}}]}
 
-    assert f"set fullnameOverride={LONG[:48]}." in preflight(render(release=LONG), namespace)
+    assert f"Set fullnameOverride={LONG[:48]}." in preflight(render(release=LONG), namespace)
     assert preflight(render("forceUpgrade=true", release=LONG), namespace) is None
 
 
@@ -165,4 +165,4 @@ def test_the_job_refuses_an_older_volume_with_the_rights_that_kubernetes_gives_i
     release.kubectl("wait", "jobs", "--all", "--for=condition=Failed", f"--timeout={LIMIT_S}s")
 
     job = of_kind(dict(enumerate(hooks)), "Job")["metadata"]["name"]
-    assert f"set fullnameOverride={LONG[:48]}." in release.kubectl("logs", f"job/{job}")
+    assert f"Set fullnameOverride={LONG[:48]}." in release.kubectl("logs", f"job/{job}")

@@ -88,9 +88,9 @@ FIRST = {"broker-0.kafka.test": "192.0.2.10"}
     [
         (service(), {}, True, "service kbroker-1-external has no address"),
         (service("192.0.2.9", reserved="192.0.2.11"), {}, True, "has the address 192.0.2.9, not 192.0.2.11"),
-        (service("192.0.2.11"), FIRST, True, "has no address: point its DNS record at 192.0.2.11"),
-        (service("192.0.2.11"), FIRST | {"broker-1.kafka.test": "192.0.2.9"}, True, "leads to 192.0.2.9"),
-        (service("192.0.2.11"), {}, False, "does not name broker-1.kafka.test"),
+        (service("192.0.2.11"), FIRST, True, "has no address. Point its DNS record at 192.0.2.11"),
+        (service("192.0.2.11"), FIRST | {"broker-1.kafka.test": "192.0.2.9"}, True, "resolves to 192.0.2.9"),
+        (service("192.0.2.11"), {}, False, "is not valid for broker-1.kafka.test"),
         (service("192.0.2.11"), FIRST | {"broker-1.kafka.test": "192.0.2.11"}, True, None),
         (service("192.0.2.11"), {}, True, None),  # pods see none of the clients' names
     ],

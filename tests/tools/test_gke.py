@@ -109,7 +109,7 @@ def test_a_dry_run_shows_the_plan_and_changes_nothing(services, tmp_path, capsys
 @pytest.mark.parametrize(
     "is_terminal, typed, message, changes",
     [
-        (False, "y\n", "add --yes", 0),
+        (False, "y\n", "Add --yes", 0),
         (True, "\n", "cancelled", 0),
         (True, "", "Interrupted", 0),
         (True, "Y\nn\n", "cancelled", 1),
@@ -165,7 +165,10 @@ def test_a_shortage_names_its_quota_and_a_set_up_that_fits(quota, free, needed, 
 
     message = refusal(google, "--mode autopilot")
 
-    assert f"{quota} has {free} free, and {needed} are needed.\nThis fits: {fits}\n" in message
+    assert (
+        f"{quota} has {free} free, and {needed} are needed.\nThese options fit your quotas: {fits}\n"
+        in message
+    )
     assert "deployed" == deploy(google, fits).revisions[0]["status"]
 
 
@@ -203,7 +206,7 @@ def test_a_second_run_needs_quota_only_for_what_is_missing():
     google = fail_at(Google(), "upgrade", "--mode standard")
     google.quotas = {"SSD_TOTAL_GB": 119, "IN_USE_ADDRESSES": 3, "STATIC_ADDRESSES": 0, "CPUS": 0}
 
-    assert "too small: SSD_TOTAL_GB has 119 free, and 120 are needed.\nAsk" in refusal(google)
+    assert "too small: SSD_TOTAL_GB has 119 free, and 120 are needed.\nRequest" in refusal(google)
 
 
 def test_an_installed_release_is_found_without_options_and_only_tested():
@@ -254,13 +257,13 @@ def test_a_failed_upgrade_by_hand_is_not_undone():
     google = fail_at(deploy(Google()), "upgrade", "--allow 203.0.113.0/24")
     google.revisions[-1]["values"]["replicaCount"] = 6
 
-    assert "last upgrade has failed" in refusal(google)
+    assert "last upgrade failed" in refusal(google)
 
 
 def test_three_brokers_are_refused_on_a_cluster_in_one_zone():
     google = fail_at(Google(), "set-context", "--mode standard --brokers 1")
 
-    assert "add --brokers 1" in refusal(google)
+    assert "Add --brokers 1" in refusal(google)
 
 
 def test_a_cluster_that_is_being_created_is_waited_for_and_a_broken_one_is_refused(monkeypatch):

@@ -21,7 +21,7 @@ def main() -> None:
         try:
             settle(noted)
         except Failure as failure:
-            print(f"the cluster is not settled, and the next upgrade tries again: {failure}")
+            print(f"resizing is not finished, and the next upgrade will try again: {failure}")
             notes.write(wanted(), notes.OBSTACLE, str(failure)[:OBSTACLE_CHARACTERS_MAX])
         else:
             notes.write(wanted(), notes.OBSTACLE, None)
@@ -64,12 +64,15 @@ def begin_balance(absent: dict[int, str], *, was_single: bool) -> None:
     if staying := [str(id) for id in cluster_status()["plan"]["leaving"] if id < wanted()["brokers"]]:
         print(kbroker("cluster", "remove", *staying, "--cancel"), end="")
     if "not registered" in absent.values():
-        raise Failure(f"{described(absent)}: `kubectl logs POD --all-containers` says what it waits for")
+        raise Failure(
+            f"{described(absent)}. To see what the broker is waiting for, run `kubectl logs POD "
+            "--all-containers`"
+        )
     if wanted()["balance"]:
         refusals = add_replicas() if was_single else []
         print(kbroker("cluster", "balance", "--no-wait"), end="", flush=True)
         if refusals:
-            raise Failure(f"{len(refusals)} topic(s) got no further replicas: {refusals[0]}")
+            raise Failure(f"could not add replicas to {len(refusals)} topic(s): {refusals[0]}")
 
 
 def add_replicas() -> list[str]:

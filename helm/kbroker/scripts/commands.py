@@ -114,7 +114,7 @@ def wait_for_brokers(*, joining: bool) -> dict[int, str]:
 def absent_brokers() -> dict[int, str]:
     status = cluster_status()
     if status["controller"] is None:
-        raise Failure("the cluster has no controller: see `kubectl get pods`")
+        raise Failure("the cluster has no controller. Check `kubectl get pods`")
     states = dict.fromkeys(range(wanted()["brokers"]), "not registered")
     states |= {each["id"]: each["state"] for each in status["brokers"] if each["id"] in states}
     return {id: state for id, state in states.items() if state in (*PATIENCE_S, "not registered")}

@@ -24,7 +24,10 @@ def external_listener(brokers: list[int]) -> Iterator[Finding]:
     addresses = {id: address for id in brokers if (address := advertised(id))}
     for id in sorted(set(brokers) - set(addresses)):
         yield Finding(
-            f"external: broker {id}", "failed", "it has no such listener", f"delete the pod {pod(id)}"
+            f"external: broker {id}",
+            "failed",
+            "the broker has no external listener",
+            f"delete the pod {pod(id)}",
         )
     errors = {id: error for id, address in addresses.items() if (error := connection_error(address))}
     routes = []
@@ -36,7 +39,7 @@ def external_listener(brokers: list[int]) -> Iterator[Finding]:
     if external["type"] == "SharedLoadBalancer" and addresses and not errors:
         bootstrap = [f"{external['domain']}:{external['port']}"]
     if lack := missing_login():
-        yield Finding("external: login", "warning", "no record is sent without one", lack)
+        yield Finding("external: login", "warning", "cannot send a test record without credentials", lack)
     elif bootstrap:
         for each in round_trips(
             login_options(bootstrap[0], external_properties(), SECRETS / "password"), routes
@@ -69,7 +72,7 @@ def connection_error(address: str) -> str | None:
 def unreached(id: int, address: str, error: str, *, is_alone: bool) -> Finding:
     """Judge an address that this pod does not reach. It `is_alone` if the pod reaches those of other brokers."""
     external, (host, _) = plan()["external"], split(address)
-    check, detail = f"external: broker {id}: address", f"{address} is not reached from this pod ({error})"
+    check, detail = f"external: broker {id}: address", f"{address} is not reachable from this pod ({error})"
     is_node_port = external["type"] == "NodePort"
     balancer = (
         outside.balancer_of(pod(id), external["type"]) if ACCOUNT.exists() and not is_node_port else None
@@ -85,15 +88,22 @@ def unreached(id: int, address: str, error: str, *, is_alone: bool) -> Finding:
             check,
             "failed",
             detail,
-            f"service {balancer} has the address {given[0]}: delete the pod {pod(id)}",
+            f"service {balancer} has the address {given[0]}. Delete the pod {pod(id)}",
         )
     if external["reachableFromPods"]:
         fault = None if outside.is_ip(host) else outside.name_fault(host, balancer)
         is_confirmed = not fault and (balancer or (is_node_port and not external["domain"]))
         if is_alone or not is_confirmed:
-            way_out = "if only clients outside reach it, set externalAccess.reachableFromPods=false"
-            return Finding(check, "failed", detail, f"{fault or ADDRESS_CURE}; {way_out}")
-    return Finding(check, "warning", detail, "run `kbroker doctor` from outside, as `helm get notes` says")
+            way_out = (
+                "If only external clients can reach the address, set externalAccess.reachableFromPods=false"
+            )
+            return Finding(check, "failed", detail, f"{fault or ADDRESS_CURE}. {way_out}")
+    return Finding(
+        check,
+        "warning",
+        detail,
+        "run `kbroker doctor` from outside the cluster, as shown by `helm get notes`",
+    )
 
 
 def missing_login() -> str | None:
@@ -105,7 +115,7 @@ def missing_login() -> str | None:
         )
     needs_certificate = external["protocol"].endswith("SSL") and external["sslClientAuth"] == "required"
     if needs_certificate and not (SECRETS / "tls.key").exists():
-        return "give tls.clientSecret a certificate from the authority of the clients"
+        return "set tls.clientSecret to a secret with a certificate from the clients' CA"
     return None
 
 

@@ -35,9 +35,16 @@ def doctor(*options: str, login: Sequence[str] = ()) -> list[Finding]:
     if outcome.stdout:
         return [Finding(**each) for each in json.loads(outcome.stdout)["checks"]]
     if "--each-broker" not in outcome.stderr:
-        return [Finding("doctor", "failed", outcome.stderr.strip(), "check the secrets that the values name")]
+        return [
+            Finding(
+                "doctor", "failed", outcome.stderr.strip(), "check the secrets that the chart values refer to"
+            )
+        ]
     older = Finding(
-        "image", "warning", "it sends no record through each broker", "use an image of 0.7.1 or later"
+        "image",
+        "warning",
+        "this image cannot send a test record through each broker",
+        "use image version 0.7.1 or later",
     )
     checks = [] if login else json.loads(attempt("kbroker", "doctor", "--output=json").stdout)["checks"]
     return [older, *(Finding(**each) for each in checks)]
@@ -47,9 +54,12 @@ def in_terms_of_the_chart(finding: Finding, listener: str, address_cure: str) ->
     """Replace cures that name options of the command line, or options that the chart sets."""
     cure = finding.cure or ""
     if finding.status == "failed" and finding.check.endswith("TLS"):
-        cure = f"check the names and the authority in the certificate of listeners.{listener}; else {address_cure}"
+        cure = (
+            f"check the names and the authority in the certificate of listeners.{listener}. Otherwise, "
+            f"{address_cure}"
+        )
     elif re.search("advertised.listeners|--bootstrap-server", cure):
         cure = address_cure
     elif "--cert" in cure:
-        cure = "give tls.clientSecret a valid certificate from the authority of the clients"
+        cure = "set tls.clientSecret to a secret with a valid certificate from the clients' CA"
     return finding._replace(check=f"{listener}: {finding.check}", cure=cure or None)

@@ -50,12 +50,14 @@ def request(path: str, method: str = "GET", body: Any = None) -> Any:
         if response.status in (http.HTTPStatus.OK, http.HTTPStatus.CREATED):
             return json.load(response)
         raise (NotFound if response.status == http.HTTPStatus.NOT_FOUND else Failure)(
-            f"the Kubernetes API answers {response.status} {response.reason} for {path} ({_message(response.read())}); "
-            "it must exist, and the service account needs the right to it (rbac.create)"
+            f"the Kubernetes API returned {response.status} {response.reason} for {path} "
+            f"({_message(response.read())}). Check that the object exists and that the service account has "
+            "permission to access it (rbac.create)"
         )
     except (OSError, http.client.HTTPException) as error:
         raise Failure(
-            f"the Kubernetes API at {host}:{port} does not answer ({error}); allow the pod's egress to it"
+            f"the Kubernetes API at {host}:{port} is not responding ({error}). Allow egress from the pod to "
+            "this address"
         ) from None
     finally:
         connection.close()

@@ -32,7 +32,7 @@ def follow(words: list[str]) -> int:
     # The container's first process ignores a signal without a handler. Its end takes the mirror along, which is safe.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     while subprocess.call(words) != USAGE_ERROR:
-        print(f"the mirror has ended, and starts again in {RETRY_S} s", flush=True)
+        print(f"the mirror has exited and will restart in {RETRY_S} s", flush=True)
         time.sleep(RETRY_S)
     return USAGE_ERROR
 

@@ -69,4 +69,4 @@ def _errors(wanted: dict[str, Any], *command: str, without: tuple[str, ...] = ()
     done = subprocess.run(
         ["sh", f"{CONFIG}/start.sh", *command], env=kept | first, capture_output=True, text=True
     )
-    return done.stderr or f"the check ended with status {done.returncode}" if done.returncode else ""
+    return done.stderr or f"the check exited with status {done.returncode}" if done.returncode else ""

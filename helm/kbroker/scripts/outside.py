@@ -48,14 +48,14 @@ def balancer_fault(name: str) -> str | None:
     addresses, reserved = assigned(found), found["spec"].get("loadBalancerIP")
     if not addresses:
         cure = (
-            f"check that {reserved} of externalAccess.service.loadBalancerIPs is reserved and free"
+            f"check that {reserved} in externalAccess.service.loadBalancerIPs is reserved and free"
             if reserved
-            else "set externalAccess.service.type=NodePort where the cluster has no load balancers"
+            else "set externalAccess.service.type=NodePort if the cluster has no load balancers"
         )
-        return f"service {name} has no address: see `kubectl describe service {name}`, and {cure}"
+        return f"service {name} has no address. See `kubectl describe service {name}`, and {cure}"
     if reserved and reserved not in resolve(*addresses):
         return (
-            f"service {name} has the address {addresses[0]}, not {reserved}: correct "
+            f"service {name} has the address {addresses[0]}, not {reserved}. Correct "
             "externalAccess.service.loadBalancerIPs"
         )
     return None
@@ -65,11 +65,11 @@ def name_fault(host: str, balancer: str | None) -> str | None:
     """Return why a name does not lead to a service, with the cure. Without a service, any address will do."""
     found, addresses = resolve(host), assigned(service(balancer)) if balancer else []
     target = addresses[0] if addresses else "the broker"
-    cure = f"point its DNS record at {target}, or correct externalAccess.service.domain"
+    cure = f"Point its DNS record at {target}, or correct externalAccess.service.domain"
     if not found:
-        return f"{host} has no address: {cure}"
+        return f"{host} has no address. {cure}"
     if addresses and not found & resolve(*addresses):
-        return f"{host} leads to {min(found)}, not to service {balancer}: {cure}"
+        return f"{host} resolves to {min(found)}, not to service {balancer}. {cure}"
     return None
 
 
@@ -87,6 +87,6 @@ def certificate_fault(host: str, certificate: Path) -> str | None:
     if "does match" in subprocess.run(command, capture_output=True, text=True, check=False).stdout:
         return None
     return (
-        f"the certificate of the external listener does not name {host}: put one that does into its secret, or see "
-        "`kubectl describe certificate` for cert-manager"
+        f"the external listener's certificate is not valid for {host}. Put a certificate for that host into "
+        "its secret. If you use cert-manager, check `kubectl describe certificate`"
     )

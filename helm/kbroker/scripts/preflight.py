@@ -27,9 +27,8 @@ EMPTYING_S_MAX = 24 * 3600
 STUCK_S = 15
 # A refusal waits for a pod that is just starting. Where all are ready, it outlasts an address that DNS has cached.
 PATIENCE_S, PATIENCE_ALL_READY_S = 8, 45
-FORCE = "To go on nevertheless, set forceUpgrade=true; a rollback takes --no-hooks."
-PENDING = """\
-Helm leaves a refused rollback pending, and takes no upgrade until you run:
+FORCE = "To continue anyway, set forceUpgrade=true. For a rollback, pass --no-hooks."
+PENDING = """Helm leaves a refused rollback pending, and rejects upgrades until you run:
   kubectl -n {namespace} delete secret -l owner=helm,name={release},status=pending-rollback"""
 
 # That chart wrote no cluster.json.
@@ -95,10 +94,10 @@ def check_maintenance(wanted: Json) -> None:
     word = wanted["maintenance"] and notes.read(wanted).get(notes.MAINTENANCE_ENDS)
     if word and word != wanted["confirm"] and not is_in_maintenance(wanted):
         raise Failure(
-            "maintenance.enabled=true would stop all brokers. The upgrade that ended the last maintenance has failed, so "
-            "Helm reuses the values from before it.\nAdd --set maintenance.enabled=false to keep the brokers running, or "
-            f"--set maintenance.confirm={word} to stop them. A rollback takes --no-hooks.\n"
-            + PENDING.format_map(wanted)
+            "maintenance.enabled=true would stop all brokers. The upgrade that ended the last maintenance "
+            "has failed, so Helm reuses the values from before it.\nAdd --set maintenance.enabled=false to "
+            f"keep the brokers running, or --set maintenance.confirm={word} to stop them. For a rollback, "
+            "pass --no-hooks.\n" + PENDING.format_map(wanted)
         )
 
 
@@ -106,8 +105,8 @@ def check_name(wanted: Json, installed: Json) -> None:
     for pod in broker_pods(wanted):
         if (name := pod.rpartition("-")[0]) != wanted["name"]:
             raise Refusal(
-                f"the brokers are named {name}, and as {wanted['name']} they would start on empty volumes: "
-                f"set fullnameOverride={name}"
+                f"the brokers are named {name}. Under the name {wanted['name']}, they would start on empty "
+                f"volumes. Set fullnameOverride={name}"
             )
 
 
@@ -119,8 +118,8 @@ def check_older_volumes(wanted: Json, installed: Json) -> None:
     # A release that already has volumes of today's name holds its data there.
     if older in names and wanted["name"] not in names:
         raise Refusal(
-            f"the volumes are named data-{older}-N, and as {wanted['name']} the brokers would start on empty ones: "
-            f"set fullnameOverride={older}"
+            f"the volumes are named data-{older}-N. Under the name {wanted['name']}, the brokers would "
+            f"start on empty volumes. Set fullnameOverride={older}"
         )
 
 
@@ -154,7 +153,7 @@ def check_sources(wanted: Json, installed: Json) -> None:
         if each["isNeeded"] and rollout.stopped(pods) and not wanted["maintenance"]:
             keys = f" with {', '.join(each['files']) or 'at least one key'}"
             raise Refusal(
-                f"the new pods need the {each['what']}{keys}: create it first, or correct the values"
+                f"the new pods need the {each['what']}{keys}. Create it first, or correct the values"
             )
 
 
@@ -172,8 +171,8 @@ def check_restore(wanted: Json, installed: Json) -> None:
             and asked.rstrip("/") != notes.read(wanted).get(notes.RESTORED + part, "").rstrip("/")
         ):
             raise Refusal(
-                "brokers with data do not start with a new bucket.restoreFrom or restoreAt: leave it out. To restore, "
-                "uninstall the release, delete its claims, and install it again"
+                "brokers with data cannot start with a new bucket.restoreFrom or restoreAt. Remove the new "
+                "value. To restore, uninstall the release, delete its claims, and install it again"
             )
 
 
@@ -184,7 +183,8 @@ def check_image(wanted: Json, installed: Json) -> None:
 
         if [int(part) for part in __version__.split(".")[:2]] < [0, 7]:
             raise Refusal(
-                f"the image has version {__version__}, which cannot change its voters: upgrade it first"
+                f"the image has version {__version__}, which cannot change its voters. Upgrade the image "
+                "first"
             )
 
 
@@ -194,12 +194,13 @@ def check_links(wanted: Json, installed: Json) -> None:
         return
     if not old:
         raise Refusal(
-            "a single broker of an earlier chart admits no other: upgrade with replicaCount=1 first, and then raise it"
+            "brokers cannot join a single broker that was installed by an earlier chart. Upgrade with "
+            "replicaCount=1 first, and then raise it"
         )
     if not (new[0] in old and old[0] in new):
         raise Refusal(
-            "listeners.interbroker.protocol changes in three upgrades: set listeners.interbroker.acceptBoth=true, then "
-            "the protocol, then acceptBoth=false"
+            "changing listeners.interbroker.protocol requires three upgrades. First set "
+            "listeners.interbroker.acceptBoth=true, then change the protocol, and then set acceptBoth=false"
         )
 
 
@@ -214,8 +215,8 @@ def shrink(wanted: Json, installed: Json) -> None:
         voters = (status_if_known() or {}).get("voters") or []
         if voters and 2 * sum(id < wanted["brokers"] for id in voters) <= len(voters):
             raise Failure(
-                f"{refusal}.\nforceUpgrade does not override this: the brokers that stay are no majority of the voters.\n"
-                + PENDING.format_map(wanted)
+                f"{refusal}.\nforceUpgrade does not override this, because the remaining brokers are not a "
+                "majority of the voters.\n" + PENDING.format_map(wanted)
             ) from None
         raise
 
@@ -225,15 +226,16 @@ def empty(leaving: list[str], wanted: Json, installed: Json) -> None:
 
     listed = ", ".join(leaving)
     if not wanted["force"] and (loss := rollout.lost_racks(status_if_known(), wanted["brokers"])):
-        raise Refusal(f"{loss}: keep more brokers, or move one by deleting its pod and its claim")
+        raise Refusal(f"{loss}. Keep more brokers, or move one by deleting its pod and its claim")
     remove = ("kbroker", "cluster", "remove", *leaving, "--if-exists")
     if (begun := attempt(*remove, "--no-wait")).failed:
         try:
             brokers = cluster_status()["brokers"]
         except Failure as failure:
             raise Refusal(
-                f"broker {listed} cannot be emptied, because the cluster does not answer ({failure}): let it run, and "
-                "change listeners.client, tls and sasl in another upgrade than replicaCount"
+                f"broker {listed} cannot be emptied, because the cluster is not responding ({failure}). "
+                "Make sure that it is running, and do not change listeners.client, tls or sasl in the same "
+                "upgrade as replicaCount"
             ) from None
         if any(each["replicas"] or each["voter"] for each in brokers if str(each["id"]) in leaving):
             raise Refusal(
@@ -241,7 +243,7 @@ def empty(leaving: list[str], wanted: Json, installed: Json) -> None:
             )
         return
     ask_for_balance(wanted, installed)  # also if this upgrade is abandoned
-    print(f"emptying broker {listed}; if Helm's --timeout ends first, repeat the upgrade", flush=True)
+    print(f"emptying broker {listed}. If Helm's --timeout expires first, repeat the upgrade", flush=True)
     deadline, before = time.monotonic() + EMPTYING_S_MAX, None
     while (emptied := attempt(*remove, f"--timeout={STUCK_S}")).failed:
         why = emptied.stderr.strip().splitlines()[-1].removeprefix("Error: ")
@@ -269,16 +271,17 @@ def check_rollout(wanted: Json, installed: Json) -> None:
         status = status_if_known()
         if wanted["separatesFirstThree"] and (sharing := rollout.shared_rack(status)):
             raise Refusal(
-                f"{sharing}, and zoneSpreadPreset=hard would keep one of them from starting again: set it to soft, "
-                "or move one by deleting its pod and its claim"
+                f"{sharing}, and zoneSpreadPreset=hard would prevent one of them from restarting. Set it to "
+                "soft, or move a broker by deleting its pod and its claim"
             )
         if not (cost := rollout.cost(pods, min(installed["voters"], len(pods)), status)):
             return
         patience_s = PATIENCE_ALL_READY_S if all(pod.is_ready for pod in pods) else PATIENCE_S
         if time.monotonic() - began > patience_s:
             raise Refusal(
-                f"{cost}. Wait until `kbroker cluster status` shows all replicas in sync. If this upgrade is to mend a "
-                "pod, add updateStrategy.type=OnDelete, delete that pod, and upgrade with RollingUpdate once it is ready"
+                f"{cost}. Wait until `kbroker cluster status` shows all replicas in sync. If this upgrade "
+                "is meant to repair a pod, add updateStrategy.type=OnDelete, delete that pod, and upgrade "
+                "with RollingUpdate once it is ready"
             )
         time.sleep(2)
 
@@ -298,7 +301,7 @@ def status_if_known() -> Json | None:
     try:
         return dict(cluster_status())
     except Failure as failure:
-        print(f"judging by the pods alone: {failure}", flush=True)
+        print(f"checking only the state of the pods: {failure}", flush=True)
         return None
 
 

@@ -56,7 +56,8 @@ def rack(label: str) -> str:
     metadata = node()["metadata"]
     if label not in metadata["labels"]:
         raise Failure(
-            f"node {metadata['name']} has no label {label}; add it, or change brokerRackAwareness.topologyKey"
+            f"node {metadata['name']} has no label {label}. Add the label, or change "
+            "brokerRackAwareness.topologyKey"
         )
     return str(metadata["labels"][label])
 
@@ -69,7 +70,7 @@ def wait_until_reachable(pod: str) -> tuple[str, int]:
         try:
             host, port = external_address(pod, external)
             if is_checked and external["waitSeconds"] and (fault := obstacle(pod, host, external)):
-                raise Missing(f"{fault}. externalAccess.waitSeconds=0 starts the broker nevertheless")
+                raise Missing(f"{fault}. To start the broker anyway, set externalAccess.waitSeconds=0")
         except Missing as missing:
             if time.monotonic() - began > (limit_s := external["waitSeconds"] or LOAD_BALANCER_WAIT_S):
                 raise Failure(f"after {limit_s} s, {missing}") from None
@@ -115,7 +116,7 @@ def name_fault(pod: str, external: dict[str, Any], balancer: str | None) -> str 
 def external_address(pod: str, external: dict[str, Any]) -> tuple[str, int]:
     """Return the host and the port to advertise: those of the values, else those that Kubernetes has assigned."""
     if pod not in external["pods"]:
-        raise Failure(f"{pod} has no external service; scale the StatefulSet to the chart's replicaCount")
+        raise Failure(f"{pod} has no external service. Scale the StatefulSet to the chart's replicaCount")
     host, port = external["pods"][pod]["host"], external["pods"][pod]["port"]
     name = f"{pod}-external"
     if external["type"] == "NodePort":
@@ -130,7 +131,7 @@ def node_address() -> str:
         for address in node()["status"]["addresses"]:
             if address["type"] == kind:
                 return str(address["address"])
-    raise Failure("its node has no IP address; set externalAccess.service.domain")
+    raise Failure("the pod's node has no IP address. Set externalAccess.service.domain")
 
 
 @functools.cache

@@ -62,7 +62,10 @@ def lost_racks(status: dict[str, Any] | None, staying: int) -> str | None:
     racks = _racks(status)
     left = {rack for id, rack in racks.items() if id < staying}
     if staying > 1 and 0 < len(left) < min(len(set(racks.values())), 3):
-        return f"the brokers that stay are all in {_listed(sorted(left))}, and would not survive the loss of a zone"
+        return (
+            f"the remaining brokers are all in {_listed(sorted(left))}, and would not survive the loss "
+            "of a zone"
+        )
     return None
 
 

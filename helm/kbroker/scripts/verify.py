@@ -22,8 +22,9 @@ schema.registry.ssl.truststore.type=PEM
 schema.registry.ssl.truststore.location={SECRETS}/registry.crt
 """
 BACKUP_CURE = (
-    "check bucket.url, which no other cluster may have used, and the brokers' identity: serviceAccount.annotations or "
-    "bucket.existingSecret. After a change of that secret, run `kubectl rollout restart statefulset/{name}`"
+    "check that no other cluster has used bucket.url, and check the brokers' credentials "
+    "(serviceAccount.annotations or bucket.existingSecret). After changing that secret, run `kubectl "
+    "rollout restart statefulset/{name}`"
 )
 
 
@@ -34,7 +35,7 @@ def main() -> None:
         failures += each.status == "failed"
         print(each.status, each.check, each.detail, *filter(None, [each.cure]), sep="\t", flush=True)
     if failures:
-        raise Failure(f"{failures} check(s) failed; each of those lines ends with its fix")
+        raise Failure(f"{failures} check(s) failed. Each failed check is listed with its fix")
 
 
 def end_with_the_release() -> None:
@@ -59,15 +60,17 @@ def findings() -> Iterator[Finding]:
             "cluster",
             "failed",
             str(failure),
-            "see `kubectl get pods`, and the logs of those that are not ready",
+            "see `kubectl get pods`, and the logs of the pods that are not ready",
         )
         return
     for id, state in absent.items():
         cure = f"see `kubectl describe pod {pod(id)}` and `kubectl logs {pod(id)} --all-containers`"
         yield Finding(f"broker {id}", "failed", f"it is {state}", cure)
     if ACCOUNT.exists() and (obstacle := notes.read(plan()).get(notes.OBSTACLE)):
-        cure = "remove that cause, and run `helm upgrade` with the same values"
-        yield Finding("resizing", "failed", f"the last one is unfinished: {' '.join(obstacle.split())}", cure)
+        cure = "fix the cause, and run `helm upgrade` with the same values"
+        yield Finding(
+            "resizing", "failed", f"the last resize is unfinished: {' '.join(obstacle.split())}", cure
+        )
     yield from client_listener()
     if plan()["bucket"]:
         yield backup()
@@ -85,7 +88,9 @@ def client_listener() -> Iterator[Finding]:
     """Run the doctor inside the cluster, also on the registry and the console."""
     parts, login = plan()["parts"], []
     if parts and "--console" not in attempt("kbroker", "doctor", "--help").stdout:
-        yield Finding("image", "warning", "it checks neither registry nor console", "use 0.11.0 or later")
+        yield Finding(
+            "image", "warning", "this image cannot check the registry or the console", "use 0.11.0 or later"
+        )
         parts = []
     if parts and (SECRETS / "registry.crt").exists():
         properties = (CHART / "client.properties").read_text() + REGISTRY_LOGIN
@@ -111,12 +116,17 @@ def backup() -> Finding:
         )
     problem = " ".join(outcome.stderr.split()).removeprefix("Error: ")
     if borrowing := cluster_status().get("borrowing"):
-        cure = f"keep {', '.join(borrowing['urls'])}, and test again once `kbroker cluster status` no longer names it"
+        cure = (
+            f"keep {', '.join(borrowing['urls'])}, and test again once `kbroker cluster status` no "
+            "longer lists it"
+        )
         return Finding("backup", "failed", problem, cure)
     if "No such command" in problem and not (
         problem := (cluster_status().get("backup") or {}).get("problem")
     ):
-        return Finding("backup", "warning", "this image makes no point on request", "use 0.11.0 or later")
+        return Finding(
+            "backup", "warning", "this image cannot create a restore point on demand", "use 0.11.0 or later"
+        )
     return Finding("backup", "failed", problem, BACKUP_CURE.format_map(plan()))
 
 

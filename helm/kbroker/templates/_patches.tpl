@@ -11,7 +11,7 @@
   {{- end }}
   {{- range concat $pod.spec.containers ($pod.spec.initContainers | default list) }}
     {{- if not .image }}
-      {{- fail (printf "podPatches.%s: there is no container %v: name one of %s, or give a new one an image" $kind .name (join ", " $names)) }}
+      {{- fail (printf "podPatches.%s: there is no container %v. Use one of %s, or specify an image to add a new container" $kind .name (join ", " $names)) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -47,7 +47,7 @@ spec:
 {{- $component := dict "app.kubernetes.io/component" "mirror" }}
 {{- $metrics := .Values.metrics }}
 {{- if not .Values.mirror.sourceSecret }}
-{{- fail "mirror.enabled: name a secret with the key source.properties in mirror.sourceSecret (docs/mirror.md)" }}
+{{- fail "mirror.enabled: set mirror.sourceSecret to a secret with the key source.properties (docs/mirror.md)" }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
