@@ -40,13 +40,15 @@ PORT_MAX = 65535
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Declare the options. They begin with kbroker: a project may have its own --kafka-port."""
-    port = "port of kafka_broker on 127.0.0.1; 0, the default, is any free one"
-    variables = "environment variable that gets the address of kafka_broker before conftest.py is imported"
-    registry_variables = "environment variable that gets the URL of kafka_schema_registry, likewise"
-    file = (
-        "file of `kbroker apply`, or several with commas, whose topics, configs and schemas every fixture has"
+    port = "port of kafka_broker on 127.0.0.1 (default: 0, any free port)"
+    variables = "environment variable to set to the address of kafka_broker before conftest.py is imported"
+    registry_variables = (
+        "environment variable to set to the URL of kafka_schema_registry before conftest.py is imported"
     )
-    altering = f"let that file also change what the cluster in {BOOTSTRAP_VARIABLE} had before the run"
+    file = "`kbroker apply` files (comma-separated) with the topics, configs and schemas to create for every fixture"
+    altering = (
+        f"allow --kbroker-apply to change resources that already exist in the {BOOTSTRAP_VARIABLE} cluster"
+    )
     secure = "start the brokers of all fixtures with TLS, SCRAM and ACLs"
     group = parser.getgroup("kbroker")
     group.addoption("--kbroker-port", metavar="PORT", help=port)

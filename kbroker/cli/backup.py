@@ -57,22 +57,27 @@ READS_AT_ONCE = 6  # of up to 8 MiB each
 
 _OF_TOPIC = (
     Column("topic_id", "TOPIC ID", "With --topic, the topic's id in this point."),
-    Column("topic_bytes", "TOPIC SIZE", "With --topic, the topic's bytes.", SIZE),
+    Column("topic_bytes", "TOPIC SIZE", "With --topic, the topic's size in bytes.", SIZE),
     Column(
         "last_of_topic_id",
         "LAST",
-        "With --topic, whether this is the last whole point with that id.",
+        "With --topic, whether this is the last complete restore point with that id.",
         Format(in_pipe=lambda is_last: is_last or None),
     ),
 )
 POINTS = Table(
     "One row for each restore point.",
     Column("point", "POINT", "The point's number.", NUMBER),
-    Column("time", "TIME", "Its time in UTC, as --at takes it."),
+    Column("time", "TIME", "The point's time in UTC, in a format that --at accepts."),
     Column("state", "STATE", "`whole`, `partial` or `damaged`."),
     Column("topics", "TOPICS", "The number of topics.", NUMBER),
     Column("partitions", "PARTITIONS", "The number of partitions.", NUMBER),
-    Column("bytes", "SIZE", "Bytes of its records, without those that only the bucket has.", SIZE),
+    Column(
+        "bytes",
+        "SIZE",
+        "The size of its records in bytes, excluding records that exist only in the bucket.",
+        SIZE,
+    ),
     Column("why", "WHY", "The reason why it is partial or damaged.", PROSE),
     json_field("time_ms", "Its time in milliseconds since 1970."),
     json_field("cluster_id", "The cluster that wrote it."),
@@ -81,14 +86,15 @@ POINTS = Table(
     Column(
         "tiered_bytes",
         "TIERED",
-        "Bytes of its tiered records. A table has the column if any point has some.",
+        "The size of its tiered records in bytes. Tables show this column only if a point has tiered "
+        "records.",
         SIZE,
     ),
 )
 FAULTS = Table(
     "One row for each missing, damaged or offline object. The JSON document also has `ok`, `records`, the point's fields, "
     "`left_out_topics`, and `borrowed_from`: the other prefixes from which tiered records were read.",
-    Column("partitions", "PARTITIONS", "The partitions that lack records.", PROSE),
+    Column("partitions", "PARTITIONS", "The partitions that are missing records.", PROSE),
     Column("fault", "FAULT", "The object, and what is wrong with it.", PROSE),
     Column(
         "offsets",
@@ -124,15 +130,15 @@ backup.add_command(restore)
     "-t",
     "--topic",
     metavar="TOPIC",
-    help="List only the points that have this topic, with its id and size. "
-    "LAST marks the last whole point of each id.",
+    help="List only the points that contain this topic, with its id and size. LAST marks the last "
+    "complete point for each id.",
 )
 @output_option
 @prints(POINTS)
 def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
     """List the restore points in a bucket, oldest first.
 
-    URL is the brokers' kbroker.bucket.url. No cluster is needed. A restore's --at takes the listed times.
+    URL is the brokers' kbroker.bucket.url. No cluster is needed. You can pass a listed time to --at when you restore.
 
     \b
     Examples:
@@ -146,7 +152,7 @@ def list_points(bucket: Bucket, topic: str | None, output: str) -> None:
                 listed.append(found)
             progress.tell(f"point {number} of {numbers[0]} to {numbers[-1]}")
     if topic is not None and not listed:
-        click.echo(printable(f"no point has a topic {topic}"), err=True)
+        click.echo(printable(f"no restore point contains the topic {topic}"), err=True)
     if topic is not None:
         last = {each["topic_id"]: each["point"] for each in listed if each["state"] == "whole"}
         for each in listed:
@@ -198,7 +204,7 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
     "at_ms",
     metavar="TIME",
     callback=time_of,
-    help="Verify the newest whole restore point up to this time.",
+    help="Verify the newest complete restore point up to this time.",
 )
 @click.option("--allow-partial", is_flag=True, help="Accept a partial restore point.")
 @output_option
@@ -206,9 +212,9 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
 def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) -> None:
     """Read a restore point completely, and verify its checksums.
 
-    The point is the one that a restore would choose. Each missing, damaged or offline object is listed with its
-    offsets, and the exit status is then 1, as it is while the point needs a former prefix. All tiered records are read
-    too, and they may be many.
+    Verifies the point that a restore would choose. Each missing, damaged or offline object is listed with its
+    offsets. The exit status is 1 if there are any, or if the point still depends on a former prefix. All tiered
+    records are read too, which can be a large amount of data.
 
     \b
     Examples:
@@ -218,14 +224,16 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
     with _failures_told():
         choice, point = points.read_chosen(bucket, at_ms, allow_partial=allow_partial)
         if passed := choice.passed_over:
-            click.echo(printable(f"newer points passed over: {len(passed)}; {passed[0]}"), err=True)
+            click.echo(printable(f"newer points skipped: {len(passed)} ({passed[0]})"), err=True)
         state = points.state_of(point)
         store = archives.store_of(bucket, state, open_bucket).for_verification()
         records, lost = _check(bucket, store, point, state)
     faults, borrowed = _by_object(state, lost), sorted(store.urls_read - {bucket.url})
     if borrowed or (faults and state.former_urls):
         former = " and ".join(borrowed or state.former_urls)
-        click.echo(printable(f"tiered records are borrowed from {former}: delete nothing there"), err=True)
+        click.echo(
+            printable(f"tiered records are still read from {former}. Do not delete anything there"), err=True
+        )
     left_out_ids = {entry.topic_id for entry in point.entries if entry.is_left_out}
     if left_out := sorted(name for name, topic_id, _ in state.topics if topic_id in left_out_ids):
         click.echo(printable(f"warning: {left_out_text(left_out)}"), err=True)
@@ -249,16 +257,17 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
     offline = sum(IS_OFFLINE in each["fault"] for each in faults)
     if offline and offline == len(faults):
         raise Failure(
-            f"{which} has {counted(offline, 'offline object')}, whose records are not lost: delete no "
-            "records. Bring the objects back to an online storage class, and verify again, since an offline manifest "
-            "or index hides the objects that it lists"
+            f"{which} has {counted(offline, 'offline object')}. The records are not lost, so do not delete "
+            "any. Move the objects back to an online storage class. Then verify again, because an offline "
+            "manifest or index hides the objects that it lists"
         )
     if faults:
         raise Failure(
-            f"{which} cannot be restored whole: put these objects back, or restore the rest with --allow-partial"
+            f"{which} cannot be restored completely. Put these objects back, or restore the rest with "
+            "--allow-partial"
             + (
-                ". Consumers stop at lost tiered records, but the disks may still have them: "
-                "delete none before you have read docs/tiering.md#an-object-is-lost"
+                ". Consumers stop at lost tiered records, but the disks may still have them. Do not delete "
+                "any records until you have read docs/tiering.md#an-object-is-lost"
                 if found["tiered_bytes"]
                 else ""
             )
@@ -266,8 +275,8 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
         )
     if borrowed:
         raise Failure(
-            printable(f"{which} matches its checksums, but {bucket.url} is not complete by itself: ")
-            + "run `kbroker backup now` until it succeeds, and verify again"
+            printable(f"{which} matches its checksums, but {bucket.url} is not complete by itself. ")
+            + "Run `kbroker backup now` until it succeeds, then verify again"
         )
 
 

@@ -13,7 +13,9 @@ from kbroker.client.backups import TIMEOUT_SECONDS, create_point, left_out_text
 def _refuse_url(ctx: click.Context, param: click.Parameter, url: str | None) -> None:
     if url is not None:
         raise click.UsageError(
-            "backup now takes no URL: the cluster (-b) writes to its kbroker.bucket.url", ctx
+            "backup now does not accept a URL. The cluster that you select with -b writes to its own "
+            "kbroker.bucket.url",
+            ctx,
         )
 
 
@@ -25,7 +27,7 @@ def _refuse_url(ctx: click.Context, param: click.Parameter, url: str | None) -> 
     default=TIMEOUT_SECONDS,
     show_default=True,
     metavar="SECONDS",
-    help="Stop waiting after this time, and exit with 1. The upload continues.",
+    help="Stop waiting after this time, and exit with status 1. The upload continues.",
 )
 @remote
 async def now(session: Session, timeout: int) -> None:
@@ -33,7 +35,7 @@ async def now(session: Session, timeout: int) -> None:
 
     A point is written even if nothing has changed, so exit status 0 proves that backups work.
     After a restore or a change of kbroker.bucket.url, the command also waits until tiered records are copied from the
-    former prefix. It finds the objects of tiered records in a listing, and reads none of their bytes.
+    former prefix. It checks that the tiered objects exist, but does not read them.
 
     \b
     Examples:
@@ -48,8 +50,8 @@ async def now(session: Session, timeout: int) -> None:
         click.echo(printable(f"warning: {warning}"), err=True)
     if point.has_tiered_records:
         note = (
-            "note: the objects of tiered records were found in a listing, and their bytes were not read. "
-            f"Only `kbroker backup verify {point.url}` finds damaged or offline ones"
+            "note: the tiered objects exist, but their contents were not read. To check for damaged or "
+            f"offline objects, run `kbroker backup verify {point.url}`"
         )
         click.echo(printable(note), err=True)
     session.done(

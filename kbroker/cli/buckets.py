@@ -19,7 +19,7 @@ def bucket_at(url: str) -> Bucket:
     try:
         return open_bucket(parse_bucket_url(url))
     except ValueError as error:
-        raise click.UsageError(f"this is no URL of a bucket: {error}") from None
+        raise click.UsageError(f"invalid bucket URL: {error}") from None
     except BucketError as error:
         raise Failure(printable(str(error))) from None
 

@@ -50,13 +50,14 @@ _SET_HERE = {
     "--port",
     type=click.IntRange(0, 65_535 - BROKERS_MAX),
     default=9092,
-    help="Port of the first broker; the others take the next ones [default: 9092; 0: any free ones].",
+    help="Port of the first broker. The other brokers use consecutive ports. Pass 0 to use any free "
+    "ports [default: 9092].",
 )
 @click.option(
     "--data-dir",
     type=GivenPath(path_type=Path, file_okay=False),
     metavar="DIR",
-    help="Keep the data here, in a folder for each broker [default: a temporary folder, removed at the end].",
+    help="Keep the data here, in a folder for each broker [default: a temporary folder, removed on exit].",
 )
 @click.option(
     "--set",
@@ -71,18 +72,21 @@ _SET_HERE = {
     multiple=True,
     type=GivenPath(dir_okay=False),
     metavar="FILE",
-    help="Create the topics, configs and schemas of this file, as `kbroker apply --dev` does. Repeatable, for later files.",
+    help="Create the topics, configs and schemas in this file, as `kbroker apply --dev` does. Repeat to "
+    "merge several files in order.",
 )
 @click.option(
     "--console-port",
     type=click.IntRange(0, 65_535),
-    help=f"Port of the web console, which starts when it is opened [default: {DEFAULT_PORT}, or any free one].",
+    help=f"Port of the web console, which starts when it is opened [default: {DEFAULT_PORT}, or any free "
+    "port].",
 )
 @click.option("--no-console", is_flag=True, help="Disable the web console.")
 @click.option(
     "--registry-port",
     type=click.IntRange(0, 65_535),
-    help=f"Port of the schema registry, which starts at its first request [default: {REGISTRY_PORT}; with --port 0 any].",
+    help=f"Port of the schema registry, which starts on the first request [default: {REGISTRY_PORT}, or "
+    "any free port with --port 0].",
 )
 @click.option("--no-registry", is_flag=True, help="Disable the schema registry.")
 def dev(
@@ -233,7 +237,7 @@ def _checked_paths(values: Sequence[str]) -> list[str]:
     paths = [path for value in values for path in paths_in(value)]
     with failing_as("nothing was applied from", paths):
         if any(os.path.exists(path) and not os.path.isfile(path) for path in paths):
-            raise click.UsageError("--apply reads its file twice: name a regular file, not a pipe")
+            raise click.UsageError("--apply reads its file twice. Specify a regular file, not a pipe")
         Files.at(paths)
     return paths
 
@@ -243,9 +247,11 @@ def _options_of(assignments: Sequence[str]) -> dict[str, str]:
     for text in assignments:
         name, separator, value = (part.strip() for part in text.partition("="))
         if not separator or not name:
-            raise click.UsageError(f"--set {text} is not NAME=VALUE: write for example num.partitions=3")
+            raise click.UsageError(
+                f"--set {text} is not NAME=VALUE. Expected a setting such as num.partitions=3"
+            )
         if name in _SET_HERE:
-            raise click.UsageError(f"kbroker dev sets {name} for each broker: use {_SET_HERE[name]}")
+            raise click.UsageError(f"kbroker dev sets {name} for each broker. Use {_SET_HERE[name]} instead")
         options[name] = value
     return options
 
@@ -262,13 +268,14 @@ def _check_voters(data_dir: Path, brokers: int) -> None:
             voters = len(stored.origin.voters)
             if voters != voter_count(brokers):
                 raise click.ClickException(
-                    f"{data_dir} holds a cluster of {voters} voters: use --brokers {voters}, or another --data-dir"
+                    f"{data_dir} contains a cluster of {voters} voters. Use --brokers {voters}, or another "
+                    "--data-dir"
                 )
             present = Voters(format.voter_set_of(stored).ids)
             # The journal of a further broker may be that of an earlier run.
             if path.parent.parent.name == "broker-0" and not present.is_majority(range(brokers)):
                 raise click.ClickException(
-                    f"the voters in {data_dir} are the brokers {', '.join(map(str, present))}: use --brokers "
+                    f"the voters in {data_dir} are brokers {', '.join(map(str, present))}. Use --brokers "
                     f"{max(present) + 1}, or another --data-dir"
                 )
 
@@ -363,5 +370,5 @@ class _Supervisor:
         if status > 0:
             self._failed = True
         elif not self._stopping:
-            click.echo(f"broker {node_id} has ended, and starts again in {RESTART_SECONDS} s", err=True)
+            click.echo(f"broker {node_id} has exited and will restart in {RESTART_SECONDS} s", err=True)
             self._due[node_id] = time.monotonic() + RESTART_SECONDS

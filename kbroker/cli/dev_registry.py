@@ -46,5 +46,6 @@ async def _serve(settings: ClientSettings, listener: socket.socket) -> None:
         except (ClientError, KafkaError) as error:
             refuse_waiting(listener)
             click.echo(
-                f"the schema registry has stopped: {say(error)}; the next request starts it again", err=True
+                f"the schema registry has stopped: {say(error)}. It will restart on the next request",
+                err=True,
             )

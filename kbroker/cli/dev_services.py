@@ -141,8 +141,11 @@ class Applying:
             return
         self._selector.unregister(self._process.stdout)
         if self._process.wait():
-            fix = "correct it, or start without --apply and run `kbroker apply --dev` with further flags"
-            self._on_failure(printable(f"{' with '.join(self._paths)} is not applied: {fix}"))
+            fix = (
+                "Correct the file, or start without --apply and run `kbroker apply --dev` with the "
+                "flags that you need"
+            )
+            self._on_failure(printable(f"{' with '.join(self._paths)} was not applied. {fix}"))
         else:
             self._on_success()
 
@@ -203,10 +206,10 @@ class _OnDemand:
         self._selector.unregister(self._process.stdout)
         self.stop()
         self._process = None
-        self._report("has ended")
+        self._report("has exited")
         self._wait_for_connections()
 
     def _report(self, what_happened: str) -> None:
         for listener in self._listeners:
             refuse_waiting(listener)
-        click.echo(f"the {self._arguments[0]} {what_happened}: the next request starts it again", err=True)
+        click.echo(f"the {self._arguments[0]} {what_happened}. It will restart on the next request", err=True)

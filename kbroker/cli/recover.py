@@ -44,27 +44,24 @@ from kbroker.storage.identity import LOCK_FILE, META_FILE
 TOPICS_LISTED_MAX = 20
 
 _OTHER_WAYS = (
-    "To rehearse on a copy, add --drill. To recover all the same, and stop every old broker, add --force."
+    "To rehearse on a copy, add --drill. To recover anyway, which stops every old broker, add --force."
 )
-_STEPS = """\
-Remove the folder `cluster` from the data directory of every other broker, and nothing else.
-Then start broker {broker}, and after it all other brokers: those whose disks are gone on empty directories.
-Each partition goes on from its latest log. Hold no unclean election before all brokers have started.
-Start no lost broker on its old disk: until it reaches a recovered broker, it may take writes.
+_STEPS = """Remove the folder `cluster`, and nothing else, from the data directory of every other broker.
+Then start broker {broker}, followed by all other brokers. Use empty directories for those that lost their disks.
+Each partition continues from its latest log. Do not run an unclean election until all brokers have started.
+Do not start a lost broker on its old disk, because it may accept writes until it reaches a recovered broker.
 With kbroker.cluster.voter.auto.enable=false, broker {broker} stays the only voter until you add others."""
-_STEPS_OF_DRILL = """\
-This copy is a drill for good: it replaces no cluster, and writes no backup.
-Start broker {broker}, and after it the other brokers: on empty directories, or on copies without the folder `cluster`.
-Give all of them listeners and voters of their own, since an empty broker joins the cluster that its options name."""
+_STEPS_OF_DRILL = """This copy is now permanently a drill. It cannot replace a cluster or write backups.
+Start broker {broker}, then start the other brokers on empty directories or on copies without the folder `cluster`.
+Configure separate listeners and voters for the drill, because an empty broker joins the cluster in its options."""
 _WITHOUT_BUCKET = (
-    "Give this command the bucket's credentials, and name the brokers' last kbroker.bucket.url with --bucket. "
+    "Provide the bucket's credentials, and specify the brokers' last kbroker.bucket.url with --bucket. "
     "With --force, records that were tiered after the end of this log may be lost."
 )
-_NEW_PREFIX = """\
-Set kbroker.bucket.url to a new, empty prefix on every broker, or no further records are tiered.
-The former prefix has the only copy of tiered records. Delete nothing there until `kbroker backup now` and then
+_NEW_PREFIX = """Set kbroker.bucket.url to a new, empty prefix on every broker, or no further records are tiered.
+The former prefix has the only copy of tiered records. Do not delete anything there until `kbroker backup now` and then
 `kbroker backup verify` on the new prefix have succeeded, and no other cluster reads the former one.
-Before you delete it, restore what the replicas lack: the topics listed above, and later records of untiered ones."""
+Before you delete it, restore the topics listed above, and any records of untiered topics that no replica has."""
 
 
 @click.command()
@@ -76,26 +73,30 @@ Before you delete it, restore what the replicas lack: the topics listed above, a
     help="The data directory of a stopped broker.",
 )
 @click.option(
-    "--dry-run", is_flag=True, help="Show what the directory holds and what may be lost, without changing it."
+    "--dry-run",
+    is_flag=True,
+    help="Show what the directory contains and what may be lost, without changing it.",
 )
 @yes_option
 @click.option(
     "--drill",
     is_flag=True,
-    help="Rehearse on a copy while the cluster runs. The copy stops no broker, contacts no old address, and writes no "
-    "backup (docs/drills.md).",
+    help="Rehearse on a copy while the cluster is running. The copy never stops a broker, contacts an "
+    "old address or writes a backup (docs/drills.md).",
 )
 @click.option(
     "--force",
     is_flag=True,
-    help="Skip the check for an active controller. Old brokers that still run stop when they reach the recovered one. "
-    "Also recover tiered topics whose bucket cannot be read, which may lose records.",
+    help="Skip the check for an active controller. Any old broker that is still running stops when it "
+    "reaches the recovered broker. Also recover tiered topics whose bucket cannot be read, which "
+    "may lose records.",
 )
 @click.option(
     "--bucket",
     metavar="URL",
     callback=lambda ctx, param, url: None if url is None else bucket_at(url),
-    help="The kbroker.bucket.url that the brokers used last, for tiered topics. Default: the one in the log.",
+    help="The kbroker.bucket.url that the brokers used last, for tiered topics. Default: the URL in the "
+    "metadata log.",
 )
 @login_options
 def recover(
@@ -104,16 +105,16 @@ def recover(
     """Recover the controller quorum after most voters have lost their disks.
 
     Stop all brokers first. The cluster continues from the metadata log in one data directory, of a voter or of any
-    other broker. Choose the log that ends in the highest term, and then at the highest entry: --dry-run shows both.
+    other broker. Choose the log with the highest last term, and then the highest last entry. --dry-run shows both.
 
-    If a majority of the voters still has its disks, start the others on empty directories instead.
-    docs/lost-majority.md has all steps.
+    If a majority of the voters still have their disks, start the others on empty directories instead.
+    docs/lost-majority.md has all the steps.
 
-    The command first contacts the brokers in the log, with the options for TLS and SASL. It refuses if they have a
+    The command first contacts the brokers in the log, using the TLS and SASL options. It refuses to run if they have a
     controller, or if one accepts connections but cannot be queried.
 
-    Tiered topics get the records in the bucket from the newest restore point, so the command needs the bucket's
-    credentials. With such topics, run it also on an old copy of a single broker's directory.
+    Tiered records are recovered from the newest restore point, so the command needs the bucket's
+    credentials. If you have tiered topics, also run it before you use an old copy of a single broker's directory.
 
     \b
     Examples:
@@ -142,7 +143,7 @@ def recover(
             return
         if objection:
             raise click.ClickException(f"nothing was changed: {objection}")
-        question = "turn this copy into a drill?" if drill else "let the cluster go on from this directory?"
+        question = "turn this copy into a drill?" if drill else "recover the cluster from this directory?"
         confirm(f"cluster {found.state.cluster_id} in {path}", question, Question.ALWAYS, yes=yes)
         now_ms = time.time_ns() // 1_000_000
         recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=now_ms, is_drill=drill)
@@ -150,7 +151,11 @@ def recover(
         if found.origin is None:
             click.echo(
                 "\nRecovered. "
-                + (_STEPS_OF_DRILL.splitlines()[0] if drill else "The broker can start alone, as before.")
+                + (
+                    _STEPS_OF_DRILL.splitlines()[0]
+                    if drill
+                    else "The broker can start on its own, as before."
+                )
             )
         else:
             click.echo(f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.")
@@ -177,7 +182,7 @@ def _locked(path: str) -> Iterator[Disk]:
     except BrokenPipeError:  # of stdout
         raise
     except BlockingIOError as error:
-        raise click.ClickException(f"{path} is in use by {error.strerror}: stop all brokers first") from None
+        raise click.ClickException(f"{path} is in use by {error.strerror}. Stop all brokers first") from None
     except OSError as error:
         raise click.ClickException(f"{path} was not recovered ({error}): {cure_of(error)}") from None
     except (StartError, ClientError) as error:
@@ -186,8 +191,8 @@ def _locked(path: str) -> Iterator[Disk]:
 
 def _no_journal(path: str) -> StartError:
     return StartError(
-        f"{path} has no {CLUSTER_FOLDER}/{RAFT_JOURNAL}: name the data directory of a broker of a cluster "
-        "(one that ran alone starts as it is)"
+        f"{path} has no {CLUSTER_FOLDER}/{RAFT_JOURNAL}. Specify the data directory of a broker that "
+        "belongs to a cluster. A standalone broker can start without recovery"
     )
 
 
@@ -197,21 +202,22 @@ def _ask_old_brokers(found: recovery.Recovery, login: dict[str, Any]) -> str | N
     for id, each in answers.items():
         if each.finding == Finding.CONTROLLER:
             return (
-                f"the cluster has a controller, says broker {id} at {printable(str(each.address))}. It needs no "
-                f"recovery: start lost brokers on empty directories.\n{_OTHER_WAYS}"
+                f"the cluster has a controller, according to broker {id} at {printable(str(each.address))}. "
+                f"No recovery is needed. Start the lost brokers on empty directories.\n{_OTHER_WAYS}"
             )
     unasked = [f"  broker {id}: {printable(say(each.error))}\n" for id, each in answers.items() if each.error]
     if unasked:
         return (
-            f"these brokers take connections, and cannot be asked for a controller:\n{''.join(unasked)}"
-            "Stop them, or give the options of a client that may describe the cluster: --command-config FILE, or "
-            f"--tls, --ca, --cert and --sasl-user.\n{_OTHER_WAYS}"
+            "these brokers accept connections, but could not be asked whether there is a controller:\n"
+            f"{''.join(unasked)}Stop them, or pass the connection options of a client that is allowed to "
+            "describe the cluster: --command-config FILE, or --tls, --ca, --cert and --sasl-user.\n"
+            f"{_OTHER_WAYS}"
         )
     running = [id for id, each in answers.items() if each.finding == Finding.NO_CONTROLLER]
     click.echo(
         f"\nThe cluster has no controller. Stop {brokers(running)} before the next step."
         if running
-        else "\nNo broker of the cluster answers at the addresses in this log."
+        else "\nNo broker of the cluster responds at the addresses in this log."
     )
     return None
 
@@ -221,7 +227,7 @@ def _node_id(disk: Disk, path: str) -> int:
         values = read_properties(disk, f"{path}/{META_FILE}")
         return int(values.get("node.id") or values["broker.id"])
     except (FileNotFoundError, KeyError, ValueError) as error:
-        raise StartError(f"{path}/{META_FILE} is missing or names no node.id: restore it") from error
+        raise StartError(f"{path}/{META_FILE} is missing or has no node.id. Restore the file") from error
 
 
 def _describe(found: recovery.Recovery, *, is_drill: bool) -> None:
@@ -233,13 +239,13 @@ def _describe(found: recovery.Recovery, *, is_drill: bool) -> None:
     )
     _list("Partitions without a replica here, unless another disk has them", found.elsewhere)
     _list(
-        "Unless another disk has them, the latest records where the replica here was not in sync",
+        "The latest records of partitions whose replica here was out of sync, unless another disk has them",
         found.behind,
     )
     if not is_drill and found.origin is not None:
         click.echo(
-            "\nOnce this broker runs, every broker that has the present log stops when they meet, also a whole cluster.\n"
-            "So rehearse only with --drill."
+            "\nOnce this broker is running, every broker with the old log stops on contact with it, which "
+            "can stop an entire cluster.\nTo rehearse, always use --drill."
         )
 
 
@@ -260,11 +266,17 @@ def _describe_tiers(tiers: recovered.Outcome) -> None:
             f"- {printable(url)} " + (f"ends with point {number}." if number else "has no restore point.")
         )
     if not tiers.is_asked:
-        click.echo("- If the brokers have used another kbroker.bucket.url since, name it with --bucket.")
-    _list("Taken from that point, with their topics' configs of retention", tiers.taken)
-    _list("Deleted since, so the bucket may lack their records. Delete these topics again", tiers.deleted)
+        click.echo(
+            "- If the brokers have used another kbroker.bucket.url since then, specify it with --bucket."
+        )
+    _list("Recovered from that point, with their topics' retention configs", tiers.taken)
     _list(
-        "No longer tiered, so later offsets repeat. `kbroker backup restore` has their later records",
+        "Deleted since then, so their records may be missing from the bucket. Delete these topics again",
+        tiers.deleted,
+    )
+    _list(
+        "No longer tiered, so later offsets will be reused. To get their later records, use `kbroker "
+        "backup restore`",
         tiers.switched_off,
         topics_max=None,
     )
@@ -276,8 +288,9 @@ def _describe_tiers(tiers: recovered.Outcome) -> None:
 def _list_unsealed(unsealed: list[recovered.Unsealed]) -> None:
     if unsealed:
         click.echo(
-            "- In that point, but not sealed. Unless a surviving replica has these records, their offsets become a\n"
-            "  gap. Once the cluster runs, each command restores a copy of the topic that has them. Add -b or --profile:"
+            "- In that point, but not sealed. Unless a surviving replica has these records, their offsets "
+            "become a\n  gap. Once the cluster is running, these commands restore copies with those "
+            "records. Add -b or --profile:"
         )
     for (url, point, topic), ranges in groupby(unsealed, lambda each: (each.url, each.point, each.tp.topic)):
         for each in ranges:

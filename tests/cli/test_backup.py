@@ -155,7 +155,7 @@ def test_backup_now_says_that_it_reads_no_tiered_bytes_and_verify_names_the_offl
             for _ in range(2):
                 cli("produce", topic, *at, stdin=b"record\n")
 
-        assert "their bytes were not read" in cli("backup", "now", *at).err
+        assert "their contents were not read" in cli("backup", "now", *at).err
 
     for kind in "chunk", "manifest":
         names = {f"data/{each.name}" for each in tmp_path.glob(f"bucket/data/*.{kind}")}

@@ -34,7 +34,7 @@ def test_now_names_the_refusal_of_the_bucket_although_nothing_has_changed(cli, t
 
 
 def test_now_says_why_it_takes_no_url(cli):
-    assert "writes to its kbroker.bucket.url" in cli("backup", "now", "s3://backups/prod", code=2).err
+    assert "writes to its own kbroker.bucket.url" in cli("backup", "now", "s3://backups/prod", code=2).err
 
 
 @pytest.mark.slow

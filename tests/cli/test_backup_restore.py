@@ -332,7 +332,7 @@ def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(bro
     backup.point(entry)
     refuse_reads_of(backup, entry.extents[5].name)
 
-    assert "t is unfinished, and closed to clients" in restore(code=1).err
+    assert "t is only partly restored and is closed to clients" in restore(code=1).err
 
     broker.call(retain)
     assert [ErrorCode.NOT_ENOUGH_REPLICAS] == error_codes(
@@ -345,7 +345,7 @@ def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(bro
     refuse_reads_of(backup, entry.extents[0].name)
     assert "unfinished restore of another point" in restore("--id", uuid_text(TOPIC_ID), code=1).err
 
-    assert "going on with t" in restore("--suspend-retention").err
+    assert "resuming the restore of t" in restore("--suspend-retention").err
 
     assert [0, 1, 2, 3, 4, 5] == offsets(broker)
 
@@ -379,7 +379,7 @@ def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted
     choice = restore(code=1)
     assert [in_place] == commands_in(choice)[:1], "both are deleted now, so the user chooses"
     assert (
-        "several deleted topics have had the name t. Choose one; the last was deleted most recently"
+        "several deleted topics have had the name t. Choose one (the most recently deleted is listed last)"
         in choice.err
     )
     cli(*in_place)
@@ -414,12 +414,15 @@ def test_the_last_whole_point_before_the_deletion_is_found_among_empty_successor
 
     said = restore().err
 
-    assert re.search(r"(?s)point 7 .* is partial.*from point 6.*the empty topic t is replaced", said)
+    assert re.search(r"(?s)point 7 .* is partial.*from point 6.*replacing the empty topic t", said)
     assert ([*range(6)], 2) == (
         offsets(broker),
         broker.call(lambda node: len(node.cluster.state.topics["t"].partitions)),
     )
-    assert "no point of s3://memory/backup has a topic typo" in restore("--topic", "typo", code=1).err
+    assert (
+        "no restore point in s3://memory/backup contains the topic typo"
+        in restore("--topic", "typo", code=1).err
+    )
 
 
 def test_a_record_that_arrives_in_an_empty_topic_after_its_check_is_not_overwritten(
@@ -445,7 +448,7 @@ def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(broker, backup
     backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.ms": "-1"}))
     backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs={})))
 
-    assert "t gets its former retention.ms=-1" in restore().err
+    assert "t is configured with its former retention.ms=-1" in restore().err
 
     broker.call(retain)
     assert ([0], NEVER_DELETED) == (offsets(broker), overrides(broker))
@@ -502,7 +505,7 @@ def test_newer_records_in_a_point_that_is_partial_for_the_topic_leave_the_choice
 
     assert re.search("t-1 lacks records.*--allow-partial.*--point 1", restore(code=1).err)
     assert "--allow-partial" in restore("--point", "2", code=1).err
-    assert "point 3 is gone" in restore("--point", "3", code=1).err
+    assert "point 3 does not exist" in restore("--point", "3", code=1).err
     assert [] == broker.topics()
 
     restore("--allow-partial")
@@ -661,7 +664,7 @@ class TestWithAcls:
             "DELETE on the topic t (TOPIC_AUTHORIZATION_FAILED)",
         ):
             denied = restored(code=1)
-            assert f"the user lacks {lacking}" in denied.err
+            assert f"the user does not have {lacking}" in denied.err
             assert (empty, {}) == (topic_id(), overrides(broker))
             for grant in commands_in(denied):
                 cli(*grant, "--sasl-user", "admin")

@@ -95,7 +95,7 @@ def test_verify_fails_unless_the_named_prefix_is_complete_by_itself(cli, backup,
 
     chunk.unlink()
     borrowing = cli("backup", "verify", backup.url, "-o", "json", code=1)
-    assert f"borrowed from file://{written}/bucket: delete nothing" in borrowing.err
+    assert f"still read from file://{written}/bucket. Do not delete anything" in borrowing.err
     assert (False, [f"file://{written}/bucket"]) == (borrowing.json["ok"], borrowing.json["borrowed_from"])
 
 
@@ -143,4 +143,4 @@ def test_a_single_broker_without_tiered_topics_is_not_recovered(cli, tmp_path):
     with Broker(data_dir=tmp_path):
         pass
 
-    assert "starts as it is" in cli("recover", "--data-dir", str(tmp_path), "--yes", code=1).err
+    assert "can start without recovery" in cli("recover", "--data-dir", str(tmp_path), "--yes", code=1).err

@@ -85,19 +85,19 @@ def test_show_lists_kinds_and_hosts(certs):
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
-        (["authority"], 1, "certs/ca.key exists"),
-        (["client", "alice"], 1, "--force replaces it"),
-        (["broker", "localhost"], 1, "--force replaces it"),
-        (["client", "CA", "--force"], 2, "choose another"),
-        (["client", "broker-1"], 2, "choose another"),
-        (["client", "../alice"], 2, "is no name"),
+        (["authority"], 1, "certs/ca.key already exists"),
+        (["client", "alice"], 1, "Replace it with --force"),
+        (["broker", "localhost"], 1, "Replace it with --force"),
+        (["client", "CA", "--force"], 2, "Choose another"),
+        (["client", "broker-1"], 2, "Choose another"),
+        (["client", "../alice"], 2, "is not a valid name"),
         (["client", "bob", "--dir", "elsewhere"], 1, "kbroker certs authority"),
         (["broker", "kafka:9092"], 2, "omit the scheme and port"),
         (["broker", "10.0.0.256"], 2, "not a valid host name or IP address"),
         (["broker", "0.0.0.0"], 2, "a wildcard address"),
         (["renew", "broker", "alcie"], 1, "did you mean alice?"),
         (["revoke", "ca"], 1, "has issued no certificate for ca"),
-        (["show", "certs/ca.key"], 1, "holds no certificate"),
+        (["show", "certs/ca.key"], 1, "does not contain a valid PEM or DER certificate"),
     ],
 )
 def test_a_refused_command_names_the_cause_and_changes_no_file(certs, words, code, said):
@@ -174,7 +174,7 @@ def test_a_second_authority_in_the_truststore_is_neither_dropped_nor_locked_out(
 
     certs("renew", "ca")
 
-    assert "also holds another authority" in certs("revoke", "alice", code=1).err
+    assert "also contains another CA" in certs("revoke", "alice", code=1).err
     Path("certs/ca.pem").write_text(Path("certs/ca.pem").read_text() + certs("crl", "--dir", "next").out)
     certs("revoke", "alice")
     assert ("broker", "bob") == handshake("next/bob.pem")

@@ -33,7 +33,7 @@ def test_a_kept_cluster_keeps_its_voters(tmp_path, brokers, voters, needed):
     result = CliRunner().invoke(dev, ["--brokers", brokers, "--port", "0", "--data-dir", str(tmp_path)])
 
     assert 1 == result.exit_code
-    assert f"use --brokers {needed}, or another --data-dir" in result.output
+    assert f"Use --brokers {needed}, or another --data-dir" in result.output
 
 
 def line_with(process, words):

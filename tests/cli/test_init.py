@@ -102,17 +102,17 @@ def test_a_folder_with_any_letters_is_read_back_as_it_is_named(cli, tmp_path):
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("--secure .", "kcat.conf exists, and nothing was written"),
-        ("--host a.test", "add --secure"),
+        ("--secure .", "kcat.conf already exists, so nothing was written"),
+        ("--host a.test", "Add --secure"),
         ("--secure --host a.test:9092", "omit the scheme and port"),
-        ("--secure --host *.test", "no wildcard"),
-        ("--secure --host a.test,b.test", "name one, or three"),
-        ("--secure --host a.test,b.test,localhost", "leave localhost out"),
-        ("--host localhost,localhost,localhost --port 65532", "choose a lower one"),
+        ("--secure --host *.test", "cannot be a wildcard"),
+        ("--secure --host a.test,b.test", "Specify one host, or three"),
+        ("--secure --host a.test,b.test,localhost", "Remove localhost"),
+        ("--host localhost,localhost,localhost --port 65532", "Choose a lower port"),
         ("--secure kcat.conf/below", "cannot be written: Not a directory"),
         ("--admin-port 9092", "both need port 9092"),
         ("--host localhost,localhost,localhost --admin-port 9097", "both need port 9097"),
-        ("--host localhost,localhost,localhost --admin-port 65534", "--admin-port leaves no room"),
+        ("--host localhost,localhost,localhost --admin-port 65534", "--admin-port is too high"),
         ("a,b", "without commas"),
     ],
 )
@@ -129,14 +129,14 @@ def test_a_refusal_names_the_cause_and_writes_nothing(cli, line, said):
 def test_a_renewal_in_the_wrong_folder_names_the_right_one(cli, flags):
     cli("init", "--secure")
 
-    assert "say --dir kafka/certs" in cli("certs", "renew", *flags, code=1).err
+    assert "pass --dir kafka/certs" in cli("certs", "renew", *flags, code=1).err
 
 
 def test_replacing_the_brokers_certificate_asks_for_its_node_id(cli):
     cli("init", "--secure")
     line = ("certs", "broker", "other.test", "--force", "--dir", "kafka/certs")
 
-    assert "say --node-id 0" in cli(*line, code=1).err
+    assert "Pass --node-id 0" in cli(*line, code=1).err
     assert "broker-0.pem for other.test" in cli(*line, "--node-id", "0").out
     assert not Path("kafka/certs/broker.pem").exists()
 

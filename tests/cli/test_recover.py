@@ -70,7 +70,7 @@ def test_a_new_cluster_has_the_topics_and_the_records_of_the_disks_that_are_left
     with Cluster(3, data_dir=tmp_path) as cluster:
         produce(cluster, b"new")
         assert [b"new"] * 3 + [b"old"] * 2 == sorted(record.value for record in cluster.records("orders"))
-        assert "stop all brokers first" in recover(survivor, "--yes").output
+        assert "Stop all brokers first" in recover(survivor, "--yes").output
 
 
 @pytest.mark.parametrize("options, status", [(["--dry-run"], 0), (["--dry-run", "--yes"], 0), ([], 1)])
@@ -89,7 +89,7 @@ def test_recover_says_what_may_be_lost_and_changes_nothing_without_consent(survi
     "name, words",
     [
         ("cluster/raft.journal", "recover from another broker's directory"),
-        ("meta.properties", "names no node.id"),
+        ("meta.properties", "has no node.id"),
     ],
 )
 def test_a_damaged_directory_is_not_recovered(survivor, name, words):
@@ -121,7 +121,7 @@ def test_replicated_partitions_go_on_from_the_recovered_replica_although_it_was_
         produce(cluster.start(), b"new", "copied")
 
         assert [b"old", b"new"] * 3 == [record.value for record in cluster.records("copied")]
-        assert "was not in sync:\n    copied: 3 partitions" in said
+        assert "was out of sync, unless another disk has them:\n    copied: 3 partitions" in said
 
 
 def test_a_copy_is_refused_while_its_cluster_has_a_controller(tmp_path):
@@ -154,7 +154,7 @@ def test_another_cluster_at_a_voters_address_does_not_count(killed_cluster, surv
     with Broker(port=killed_cluster[0].port()):
         result = recover(survivor, "--yes")
 
-    assert (0, True) == (result.exit_code, "No broker of the cluster answers" in result.output)
+    assert (0, True) == (result.exit_code, "No broker of the cluster responds" in result.output)
 
 
 def test_a_closed_pipe_is_not_blamed_on_the_disk(survivor):

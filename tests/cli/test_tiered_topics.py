@@ -95,7 +95,7 @@ def test_a_restored_topic_is_not_taken_for_another_while_its_bucket_is_down(save
 
         again = restore(broker, saved.folder, "--at", saved.offloaded_at, code=1)
 
-        assert "t may be restored already" in again.stderr
+        assert "t may already be restored" in again.stderr
 
 
 def test_a_reader_for_tests_and_a_repeated_restore_wait_for_their_quota(saved, tmp_path):

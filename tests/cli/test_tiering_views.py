@@ -239,7 +239,7 @@ def test_the_restore_of_a_topic_that_was_switched_off_points_to_earlier_points(c
 
     done = cli("backup", "restore", f"file://{tmp_path}/first", "--topic", "events", "--as", "copy")
 
-    assert "only earlier points have its older records" in done.err
+    assert "its older records are only in earlier restore points" in done.err
 
 
 def test_tiering_a_topic_again_warns_of_the_consent_that_is_left(cli):

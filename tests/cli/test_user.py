@@ -289,8 +289,8 @@ def test_client_files_are_private_and_log_in_as_the_new_user(cli, user, tmp_path
 @pytest.mark.parametrize(
     "name, said",
     [
-        ("unborn", "kcat.conf exists"),
-        ("unborn\nacks=0", "cannot hold"),
+        ("unborn", "kcat.conf already exists"),
+        ("unborn\nacks=0", "cannot contain"),
         ("unborn" * 90, "shorten sasl.username"),
     ],
     ids=["taken", "two lines", "long"],

@@ -122,7 +122,7 @@ EXPECTED = {
     sample_keys: ("[]", "[1]", "[]"),
     mirror: ("THROTTLING_QUOTA_EXCEEDED", "Outcome.OUT_OF_RANGE", "slow-0 returned no records at offset 0"),
     registry: ("[]", "the topic deleted cannot be read: the partition has no record", "[]"),
-    restore: ("True", "False", "slow may be restored already"),
+    restore: ("True", "False", "slow may already be restored"),
     external_broker: ("[0, 1]", "[1]", "offset 0 of slow-0 has not arrived"),
 }
 

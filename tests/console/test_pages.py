@@ -366,7 +366,7 @@ def test_dev_starts_the_console_at_the_first_request_and_again_after_its_death()
                 assert {broker_pid} == children_of(dev.pid)
             visitor = Visitor.with_link(link)
             os.kill(int(line_with("the console and the registry serve")), signal.SIGKILL)
-            line_with("the console has ended")
+            line_with("the console has exited")
 
             assert 200 == visitor.get("/topics").status
             pid = int(line_with("the console and the registry serve"))

@@ -173,7 +173,7 @@ def test_a_restore_outlasts_a_killed_leader_and_a_killed_command_while_a_produce
         eventually(lambda: stored_bytes() > before + 5e6, "further records")
         cluster.kill(cluster.leader_of("orders"))
         assert second.poll() is None
-        assert "going on with orders" in output(second)
+        assert "resuming the restore of orders" in output(second)
         eventually(lambda: acknowledged, "the producer goes on")
 
     assert 1507 == acknowledged[0].offset()

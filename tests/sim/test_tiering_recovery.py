@@ -331,5 +331,5 @@ def test_the_old_prefix_is_refused_once_a_copy_has_sealed_other_records_under_a_
         start_old_copy(sim, SECOND)
         offloaded(sim, *others(count))
 
-        with pytest.raises(StartError, match=f"of t-0 that {URL} lacks|{URL} ends before"):
+        with pytest.raises(StartError, match=f"of t-0 that are missing from {URL}|{URL} ends before"):
             recover_in_place(sim)

@@ -121,7 +121,7 @@ def test_dev_serves_three_brokers_outlives_a_kill_and_ends_on_ctrl_c():
             eventually(lambda: replicas_of(admin) == [3, 3, 3], "each partition has three replicas")
             pid = next(line.split()[-1] for line in dev.stderr if line.startswith("broker 2 serves"))
             os.kill(int(pid), signal.SIGKILL)
-            assert any(line.startswith("broker 2 has ended, and starts again") for line in dev.stderr)
+            assert any(line.startswith("broker 2 has exited and will restart") for line in dev.stderr)
 
             dev.send_signal(signal.SIGINT)
 

@@ -161,7 +161,7 @@ def _find(
     if outcome.problem or not outcome.is_tiered:
         return None
     if not outcome.newest:
-        outcome.problem = "this log names no prefix"
+        outcome.problem = "this log does not record a bucket prefix"
     elif progress.token and max(outcome.newest.values()) < progress.newest:
         outcome.problem = f"point {progress.newest} and later ones are not in {' or '.join(outcome.newest)}"
     return None
@@ -196,8 +196,9 @@ def _note_conflict(found: _Found, state: ClusterState, outcome: Outcome) -> None
         if own.manifest and own.topic_id in ids and not _is_continued(own, found, outcome):
             outcome.conflict = (
                 f"this log has tiered records of {TopicPartition(state.topics_by_id[key[0]].name, key[1])} "
-                f"that {found.url} lacks. With --force, the archives there replace this log's, whose records "
-                f"only `kbroker backup restore {state.backup.url or 'URL'}` then brings back"
+                f"that are missing from {found.url}. With --force, the archives there replace those of this "
+                "log. You can then get the missing records back only with `kbroker backup restore "
+                f"{state.backup.url or 'URL'}`"
             )
             return
 
@@ -227,8 +228,9 @@ def _note_earlier(found: _Found, state: ClusterState, outcome: Outcome) -> None:
         _note_unsealed(found, state, outcome)
     if not is_own and _has_more(found, state):
         outcome.conflict = (
-            f"{found.url} has tiered records that this log lacks, but from before its last recovery or restore. "
-            f"Only `kbroker backup restore {found.url}` brings them back, and --force goes on without them"
+            f"{found.url} has tiered records that are missing from this log, but they predate the log's "
+            "last recovery or restore. Pass --force to continue without them. You can get them back only "
+            f"with `kbroker backup restore {found.url}`"
         )
 
 
@@ -328,7 +330,7 @@ def _follows(found: _Found, state: ClusterState) -> bool:
     writer = (
         "another recovery or a restore of this cluster" if is_same else f"cluster {found.state.cluster_id}"
     )
-    raise BucketRefused(f"{found.url} holds the points of {writer}")
+    raise BucketRefused(f"{found.url} contains restore points written by {writer}")
 
 
 def _merge(state: ClusterState, saved: Snapshot, found: _Found, outcome: Outcome) -> list[c.EpochFloor]:

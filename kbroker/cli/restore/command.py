@@ -22,7 +22,9 @@ from kbroker.model import uuid_of
 
 def _topic_name(ctx: click.Context, param: click.Parameter, name: str | None) -> str | None:
     if name in INTERNAL_TOPICS:
-        raise click.BadParameter(f"{name} belongs to the brokers: --offsets restores the offsets in a topic")
+        raise click.BadParameter(
+            f"{name} is an internal topic. To restore a topic's committed offsets, pass --offsets"
+        )
     try:
         if name is not None:
             check_topic_name(name)
@@ -35,7 +37,7 @@ def _topic_id(ctx: click.Context, param: click.Parameter, text: str | None) -> U
     try:
         return None if text is None else uuid_of(text)
     except ValueError:
-        raise click.BadParameter("give a topic id as `kbroker backup list --topic` shows it") from None
+        raise click.BadParameter("expected a topic id as shown by `kbroker backup list --topic`") from None
 
 
 @click.command()
@@ -100,7 +102,7 @@ def _topic_id(ctx: click.Context, param: click.Parameter, text: str | None) -> U
 @click.option(
     "--untiered",
     is_flag=True,
-    help="Restore a tiered topic as an ordinary one, with all its records on the disks.",
+    help="Restore a tiered topic as an untiered topic, with all its records on the brokers' disks.",
 )
 @remote
 @prints(GAPS)
@@ -126,7 +128,7 @@ async def restore(
     from kbroker.cli.restore.run import run
 
     if options["point"] and options["at_ms"] is not None:
-        raise click.UsageError("give either --at or --point")
+        raise click.UsageError("--at and --point cannot be used together")
     wish = Wish(
         url=bucket.url,
         topic=topic,

@@ -7,17 +7,17 @@ from collections.abc import Iterable
 from kbroker.cli.output import NUMBER, PIPE, TERMINAL, Column, Format, Row, Table, json_field, show
 
 GAPS = Table(
-    "After --allow-partial, one row for each range of offsets that the backup lacks.",
+    "With --allow-partial, one row for each offset range that is missing from the backup.",
     Column("partition", "PARTITION", "The partition's number.", NUMBER),
     Column(
         "range", "MISSING OFFSETS", "FIRST-LAST, or FIRST- if the end is missing.", forms=(TERMINAL, PIPE)
     ),
     json_field("first", "The first missing offset."),
-    json_field("last", "The last one."),
+    json_field("last", "The last missing offset."),
     Column(
         "aborted",
         "TRANSACTIONS ABORTED IN",
-        "The offsets in which transactions are aborted because of the gap.",
+        "The offset range in which transactions are aborted because of the gap.",
         Format(in_pipe=lambda offsets: "-".join(map(str, offsets))),
     ),
     under="missing",

@@ -62,8 +62,8 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
     lives = await _lives(source, wish)
     if not lives:
         raise Failure(
-            f"no point of {wish.url} has a topic {wish.topic}: check the name. A deleted topic stays there for "
-            "kbroker.bucket.keep.ms"
+            f"no restore point in {wish.url} contains the topic {wish.topic}. Check the name. A deleted "
+            "topic stays in the backup for kbroker.bucket.keep.ms"
         )
     meant = [each for each in lives if each.topic_id == wish.topic_id]
     if wish.point is not None:
@@ -72,9 +72,10 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
         meant = topics.meant(lives, living_id, wish.at_ms)
     if len(meant) != 1:
         why = (
-            f"several deleted topics have had the name {wish.topic}. Choose one; the last was deleted most recently:"
+            f"several deleted topics have had the name {wish.topic}. Choose one (the most recently deleted "
+            "is listed last):"
             if meant
-            else f"no topic of this id has had the name {wish.topic}. Choose one:"
+            else f"no topic with this id has had the name {wish.topic}. Choose one:"
         )
         ways = (
             f"  {_described(each)}:\n    {wish.command(each.topic_id, wish.target)}"
@@ -92,10 +93,13 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
         )
     )
     if passed := choice.passed_over:
-        fix = "" if wish.allow_partial else "; --allow-partial takes partial points too"
-        notice(f"newer points passed over: {len(passed)}; {passed[0]}{fix}")
+        fix = "" if wish.allow_partial else ". To accept partial points, pass --allow-partial"
+        notice(f"newer points skipped: {len(passed)} ({passed[0]}){fix}")
     for other in (each for each in lives if each is not life and wish.topic_id is None):
-        notice(f"not taken: the topic {uuid_text(other.topic_id)} of the same name, {_described(other)}")
+        notice(
+            f"not restored: another topic with the same name, id {uuid_text(other.topic_id)}, "
+            f"{_described(other)}"
+        )
     origin = _origin(point, wish, lives)
     assert origin is not None
     if (
@@ -105,8 +109,8 @@ async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
     ):
         listing = command_line("backup", "list", wish.url, "--topic", wish.topic)
         notice(
-            f"if tiering of {wish.topic} was switched off, only earlier points have its older records: "
-            f"`{listing}` shows their sizes, and --point takes one"
+            f"if tiering was disabled for {wish.topic}, its older records are only in earlier restore "
+            f"points. You can select one with --point. To see their sizes, run `{listing}`"
         )
     return origin
 
@@ -128,8 +132,9 @@ async def resumed(source: Source, wish: Wish, mark: str) -> Origin:
         or (wish.at_ms is not None and wish.at_ms < origin.point.summary.time_ms)
     ):
         raise Failure(
-            f"{wish.target} is an unfinished restore of another point or topic ({printable(mark)}), or its point is "
-            f"gone. Go on with the first command, or begin anew after: {wish.on_target('topic delete')}"
+            f"{wish.target} is an unfinished restore of another point or topic ({printable(mark)}), or its "
+            "restore point no longer exists. To resume it, repeat the original command. To start over, "
+            f"first run `{wish.on_target('topic delete')}`"
         )
     return origin
 
@@ -161,7 +166,10 @@ def _life_at_point(lives: list[Life], wish: Wish) -> Life:
         if wish.point in life.numbers:
             return life
     listing = command_line("backup", "list", wish.url, "--topic", wish.topic)
-    raise Failure(f"point {wish.point} is gone, or does not have this topic: `{listing}` shows those that do")
+    raise Failure(
+        f"point {wish.point} does not exist or does not contain this topic. To list the points that "
+        f"contain it, run `{listing}`"
+    )
 
 
 def _origin(point: Point, wish: Wish, lives: list[Life]) -> Origin | None:

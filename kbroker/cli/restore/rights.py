@@ -32,7 +32,7 @@ async def require(
     connection = await cluster.any()
     if not connection.offers(RestoreRecordsRequest):
         raise TooOld(
-            f"the broker at {connection.address} restores no topics: that needs kbroker 0.11 or later"
+            f"the broker at {connection.address} cannot restore topics. This requires kbroker 0.11 or later"
         )
     rights = [
         Right(operation=each, resource_type=Resource.TOPIC, name=wish.target)
@@ -44,9 +44,14 @@ async def require(
     if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         missing = [Right(operation=Operation.ALTER, resource_type=Resource.CLUSTER)]
     if missing:
-        lacks = f"the user lacks {', '.join(map(_in_words, missing))} ({ErrorCode(answer.error_code).name})"
+        lacks = (
+            f"the user does not have {', '.join(map(_in_words, missing))} "
+            f"({ErrorCode(answer.error_code).name})"
+        )
         grants = (f"    {_grant(each, wish)}" for each in missing)
-        raise Failure("\n".join([printable(f"{lacks}. Nothing is changed. An administrator runs:"), *grants]))
+        raise Failure(
+            "\n".join([printable(f"{lacks}. Nothing was changed. Ask an administrator to run:"), *grants])
+        )
     raise_error(answer)
 
 

@@ -106,22 +106,25 @@ class _Restore:
         cluster, origin, wish, topic = self._cluster, self._origin, self._wish, self._origin.topic
         goes_on = there is not None and targets.is_unfinished(there)
         notice(
-            f"{'going on with' if goes_on else 'restoring'} {topic.name} ({uuid_text(topic.id)}) from {origin}: "
-            f"{len(topic.entries):,} partition{'s' * (len(topic.entries) > 1)}, {size_text(topic.data_bytes)}"
+            f"{'resuming the restore of' if goes_on else 'restoring'} {topic.name} ({uuid_text(topic.id)}) "
+            f"from {origin}: {len(topic.entries):,} partition{'s' * (len(topic.entries) > 1)}, "
+            f"{size_text(topic.data_bytes)}"
         )
         if not origin.point.summary.is_whole and (
             wish.allow_partial or goes_on
         ):  # else it is whole for this topic
-            notice(f"the point is partial, so transactions may be torn: {origin.point.summary.flaw}")
+            notice(f"the point is partial, so transactions may be incomplete: {origin.point.summary.flaw}")
         if any(entry.is_left_out for entry in topic.entries):
-            notice("the backup has none of its records: the topic had remote.log.copy.disable=true")
+            notice(
+                "the backup has no records of this topic, because the topic had remote.log.copy.disable=true"
+            )
         if topic.is_empty:
             for line in origins.earlier_points_hint(origin, wish):
                 notice(line)
         for number, partitions in origin.lost_partitions().items():
             notice(
-                f"this point may lack the former records of {some(partitions)}, whose only replica came back empty: "
-                f"--point {number} takes the last point before that loss"
+                f"this point may be missing earlier records of {some(partitions)}, whose only replica came "
+                f"back empty. To restore the last point before that loss, pass --point {number}"
             )
         offsets = await self._saved_offsets() if wish.offsets else {}
         target = there if there is not None and goes_on else await targets.create(cluster, origin, wish)
@@ -135,8 +138,8 @@ class _Restore:
             await target.open_to_clients(cluster)
         except BaseException:
             notice(
-                f"{target.name} is unfinished, and closed to clients. The same command goes on where this one has "
-                f"stopped; {wish.on_target('topic delete')} gives it up."
+                f"{target.name} is only partly restored and is closed to clients. To resume, run the same "
+                f"command again. To abandon the restore, run `{wish.on_target('topic delete')}`."
             )
             raise
         return self._result(
@@ -145,11 +148,11 @@ class _Restore:
 
     def _check_faults(self, topic: str, faults: list[Fault]) -> None:
         for loss, why in faults:
-            held = f"{why}. It held the offsets {offsets_text(*loss[2:])} of {topic}-{loss.partition}"
+            held = f"{why}. It contained the offsets {offsets_text(*loss[2:])} of {topic}-{loss.partition}"
             if not self._wish.allow_partial:
                 raise Failure(
                     printable(
-                        f"{held}. Put the object back, or restore all that is sound with --allow-partial"
+                        f"{held}. Put the object back, or restore the undamaged records with --allow-partial"
                         + hint_after([why])
                     )
                 )
@@ -163,19 +166,22 @@ class _Restore:
         if unknown := sorted(set(wish.groups) - found.keys()):
             raise Failure(
                 printable(
-                    f"group {unknown[0]} has no offsets in {wish.topic} at {self._origin}: try --offsets"
+                    f"group {unknown[0]} has no offsets in {wish.topic} at {self._origin}. To restore the "
+                    "offsets of all groups, use --offsets"
                 )
             )
         await rights.require(self._cluster, wish, groups=found)
         for group in found:
             if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
-                notice(f"the copy begins, but cannot end while {obstacle}")
+                notice(f"the restore is starting, but cannot finish while {obstacle}")
         return found
 
     async def _commit(self, group: str, saved: GroupOffsets) -> None:
         if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
             raise Failure(
-                printable(f"{obstacle}, or leave out --offsets, or name only other groups with --group")
+                printable(
+                    f"{obstacle}. Alternatively, omit --offsets, or select only other groups with --group"
+                )
             )
         name, entries = self._wish.target, self._origin.topic.entries
         # Only a partial point has a group beyond a log's end.
@@ -290,8 +296,8 @@ def _warn_of_retention(old_bytes: int, configs: Mapping[str, str]) -> None:
         return
     if old_bytes:
         notice(
-            f"{size_text(old_bytes)} are older than retention.ms={retention_ms}, and may be deleted right after the "
-            "restore: --suspend-retention keeps them"
+            f"{size_text(old_bytes)} of records are older than retention.ms={retention_ms} and may be "
+            "deleted right after the restore. To keep them, pass --suspend-retention"
         )
 
 
@@ -303,7 +309,8 @@ def _print(result: dict[str, Any], wish: Wish) -> None:
         click.echo(printable(f"groups with restored offsets: {', '.join(result['groups']) or 'none'}"))
     if lost := result["missing_internal"]:
         click.echo(
-            f"groups may have older offsets or none, and open transactions may be aborted: lost are {', '.join(lost)}"
+            "groups may have older offsets or none, and open transactions may be aborted, because records "
+            f"were lost from {', '.join(lost)}"
         )
     if result["retention_suspended"]:
         resume = wish.on_target("config set topic", "--unset", RETENTION_SUSPENDED)

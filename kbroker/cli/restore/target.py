@@ -84,8 +84,8 @@ async def _has_batch(cluster: Cluster, there: TopicWriter, partition: int, batch
         )
     except NotArrived:
         raise Failure(
-            f"{there.name} may be restored already, but its tiered records do not arrive from the cluster's bucket. "
-            "Nothing is changed: run the command again, or see the leader's log"
+            f"{there.name} may already be restored, but its tiered records could not be fetched from the "
+            "cluster's bucket. Nothing was changed. Run the command again, or check the leader's log"
         ) from None
     found = [] if part.error_code else part.split()[0][:1]
     return any(
@@ -124,9 +124,7 @@ async def create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
         except KafkaError as error:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
-    raise Failure(
-        f"clients create {wish.target} again and again: stop them, or choose another name with --as"
-    )
+    raise Failure(f"clients keep recreating {wish.target}. Stop them, or choose another name with --as")
 
 
 async def keep_retention(
@@ -142,9 +140,11 @@ async def keep_retention(
     }
     if setting:
         listed = ", ".join(f"{name}={value}" for name, value in setting.items())
-        notice(f"this cluster has other defaults: {target.name} gets its former {listed}")
+        notice(
+            f"this cluster has different defaults, so {target.name} is configured with its former {listed}"
+        )
     elif not origin.state.topic_defaults:
-        notice(f"{origin} lacks the defaults of retention: this cluster's apply")
+        notice(f"{origin} does not record the retention defaults, so this cluster's defaults apply")
     if wish.suspend_retention:
         setting[RETENTION_SUSPENDED] = "true"
     # Also without a change: a broker before 0.12 shows only now whether the user may open the topic at the end.
@@ -197,13 +197,14 @@ async def _alter(cluster: Cluster, name: str, setting: Mapping[str, str]) -> Non
 async def _delete_if_empty(cluster: Cluster, there: TopicWriter, origin: Origin, wish: Wish) -> None:
     if is_unfinished(there):
         raise Failure(
-            f"another restore has begun to fill {there.name}: wait for it, or choose another name with --as"
+            f"another restore is already writing to {there.name}. Wait for it to finish, or choose another "
+            "name with --as"
         )
     async with there.held(cluster, REPLACED) as ends:
         if any(ends):
             raise _refusal(there, ends, origin, wish)
         await admin.delete_topic_by_id(cluster, there.id.bytes)
-    notice(f"the empty topic {there.name} is replaced")
+    notice(f"replacing the empty topic {there.name}")
 
 
 async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
@@ -228,7 +229,7 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
         is_lowered = wish.replication_factor is None and len(cluster.brokers) < topic.replication_factor
         if not (error.code is ErrorCode.INVALID_REPLICATION_FACTOR and is_lowered):
             raise
-        notice(f"the replication factor falls from {topic.replication_factor} to the number of brokers")
+        notice(f"reducing the replication factor from {topic.replication_factor} to the number of brokers")
         topic_id = await with_replicas(len(cluster.brokers))
     await cluster.retry(is_known, also=_JUST_CREATED)
     return TopicWriter(wish.target, UUID(bytes=topic_id), len(topic.entries), origin.mark)
@@ -236,7 +237,7 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
 
 def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) -> Failure:
     topic, name = origin.topic, there.name
-    lines = [f"the topic {name} has records, and a restore overwrites none."]
+    lines = [f"the topic {name} has records, and a restore never overwrites records."]
     beside = f"    {wish.command(topic.id, restored_name(name))}"
     hint = [f"  {line}" for line in earlier_points_hint(origin, wish)]
     if there.id == topic.id:
@@ -247,7 +248,7 @@ def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) ->
         lines.append("  If an earlier run has restored it, nothing is left to do.")
     living = ("--topic", name, "--id", uuid_text(there.id), "--as", f"{name}-new")
     lines += [
-        f"  Either restore the topic of {origin} under another name:",
+        f"  Either restore the topic from {origin} under another name:",
         beside,
         f"  Or stop the producers of {name}, copy its records to {name}-new, and replace it:",
         f"    {wish.other('backup', 'now')}",

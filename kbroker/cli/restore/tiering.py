@@ -39,14 +39,14 @@ def after_records(origin: Origin, present: Mapping[str, str]) -> dict[str, str]:
 async def require_bucket(cluster: Cluster, origin: Origin, wish: Wish) -> None:
     """Refuse a tiered topic for a cluster without a bucket, before anything is changed."""
     if before_records(origin, wish) and await lacks_bucket(cluster):
-        raise refusal("It has no bucket: set kbroker.bucket.url on every broker.", origin, wish)
+        raise refusal("The cluster has no bucket. Set kbroker.bucket.url on every broker.", origin, wish)
 
 
 def refusal(why: str, origin: Origin, wish: Wish) -> Failure:
     """Return the failure for a cluster that does not tier the topic."""
     topic = origin.topic
     return Failure(
-        f"{topic.name} is tiered, and this cluster cannot tier it. {why}\n"
-        f"  Or keep all its {size_text(topic.data_bytes)} on the disks, once for each replica:\n"
-        f"    {replace(wish, untiered=True).command(topic.id, wish.target)}"
+        f"{topic.name} is tiered, and this cluster cannot tier it. {why}\n  Or keep all "
+        f"{size_text(topic.data_bytes)} on the brokers' disks, once for each replica:\n    "
+        f"{replace(wish, untiered=True).command(topic.id, wish.target)}"
     )

@@ -39,19 +39,19 @@ _DAYS = click.IntRange(1, 36_500)
 
 CERTIFICATES = Table(
     "One row for each certificate.",
-    Column("file", "file", "The file that holds it."),
+    Column("file", "file", "The file that contains the certificate."),
     Column("kind", "kind", "`authority`, `broker`, `server` or `client`."),
     Column("subject", "subject", "Its distinguished name."),
     Column("hosts", "hosts", "The names and addresses that it is valid for.", PROSE),
     json_field("issuer", "The distinguished name of its CA."),
-    json_field("not_before", "The start of its validity."),
+    json_field("not_before", "The time from which it is valid."),
     Column(
         "not_after",
         "expires",
-        "The last day of its validity. In JSON, with the time.",
+        "The last day on which it is valid. JSON output includes the time.",
         Format(in_pipe=lambda time: time[: len("2026-11-24")]),
     ),
-    json_field("days_left", "The days until then."),
+    json_field("days_left", "The number of days until it expires."),
     Column("status", "status", "`valid`, `expires soon`, or the reason why it cannot be used."),
     json_field("serial", "Its serial number."),
     json_field("sha256", "Its fingerprint."),
@@ -68,7 +68,7 @@ _folder = click.option(
 _days = click.option(
     "--days", type=_DAYS, default=CERTIFICATE_DAYS, show_default=True, help="Validity in days."
 )
-_force = click.option("--force", is_flag=True, help="Replace an existing key and certificate of this name.")
+_force = click.option("--force", is_flag=True, help="Replace an existing key and certificate with this name.")
 
 
 def parse_hosts(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> list[str]:
@@ -143,10 +143,10 @@ def client(name: str, folder: Path, days: int, force: bool) -> None:
     """
     if not _NAME.fullmatch(name):
         raise click.UsageError(
-            f"{name!r} is no name: use up to 64 ASCII letters, digits and ._@-, as in billing"
+            f"{name!r} is not a valid name. Use up to 64 ASCII letters, digits and ._@-, for example billing"
         )
     if _RESERVED.fullmatch(name):
-        raise click.UsageError(f"{name} is the name of the authority or of a broker: choose another")
+        raise click.UsageError(f"the name {name} is reserved for the CA or a broker. Choose another name")
     now = datetime.now(UTC)
     with opened(folder, now) as store:
         store.add(name, store.issuer().issue_client(name, now=now, days=days), replace=force)
@@ -199,7 +199,7 @@ def revoke(name: str, folder: Path, yes: bool) -> None:
         store.check_known(name)
         confirm(
             f"the CA in {folder}",
-            f"revoke all certificates of {name} for good?",
+            f"permanently revoke all certificates of {name}?",
             Question.WHEN_TYPED,
             yes=yes,
         )
@@ -229,9 +229,9 @@ def crl(folder: Path) -> None:
 @output_option
 @prints(CERTIFICATES)
 def show_certificates(files: tuple[Path, ...], folder: Path, output: str) -> None:
-    """Show the certificates in FILES, or all in the CA's directory.
+    """Show the certificates in FILES, or all certificates in the CA's directory.
 
-    The exit status is 1 if one is expired, not yet valid, or revoked in the directory's ca.pem.
+    The exit status is 1 if any certificate is expired, not yet valid, or revoked in the directory's ca.pem.
 
     \b
     Examples:
@@ -240,7 +240,12 @@ def show_certificates(files: tuple[Path, ...], folder: Path, output: str) -> Non
     """
     paths = files or sorted(folder.glob("*.pem"))
     if not paths:
-        raise Failure(printable(f"{folder} has no *.pem files: name files, or another folder with --dir"))
+        raise Failure(
+            printable(
+                f"{folder} has no *.pem files. Specify the certificate files, or choose another directory "
+                "with --dir"
+            )
+        )
     lists = [each for path in folder.glob("ca.pem") for each in revocation_lists(path)]
     found = [each for path in paths for each in describe(path, lists, datetime.now(UTC))]
     with stdout_written():
@@ -254,8 +259,8 @@ def _check_replaces_a_broker(store: Store, name: str) -> None:
     ids = [found[1] for each in store.names() if (found := re.fullmatch(r"broker-(\d+)", each))]
     if ids and name not in store.names() and not store.path(name).exists():
         raise Failure(
-            f"there is no {store.path(name)} to replace: say --node-id {' or '.join(ids)} for that broker's "
-            "keystore, or leave --force out for a new one"
+            f"there is no {store.path(name)} to replace. Pass --node-id {' or '.join(ids)} to replace that "
+            "broker's keystore, or omit --force to create a new one"
         )
 
 

@@ -57,7 +57,7 @@ def read(path: Path) -> bytes:
     except OSError as error:
         raise Failure(printable(f"{path} cannot be read: {error.strerror}")) from None
     if len(content) > FILE_BYTES_MAX:
-        raise Failure(printable(f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB: is it the right file?"))
+        raise Failure(printable(f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB. Is it the right file?"))
     return plain_pem(content)
 
 

@@ -40,19 +40,20 @@ PORT_MAX = 65_535
     default=["localhost"],
     metavar="HOST",
     callback=parse_hosts,
-    help="The name by which clients reach a broker; once for each broker of a cluster [default: localhost].",
+    help="The host name that clients use to reach a broker. Repeat for each broker in a cluster "
+    "[default: localhost].",
 )
 @click.option(
     "--port",
     type=click.IntRange(1, PORT_MAX),
     default=9092,
-    help="The port for clients. Brokers of a cluster reach each other on the next one [default: 9092].",
+    help="The client port. Brokers in a cluster connect to each other on the next port [default: 9092].",
 )
 @click.option(
     "--admin-port",
     type=click.IntRange(1, PORT_MAX),
-    help="Serve /readyz and /metrics on this port of localhost. Brokers that share a machine get the next ones "
-    "[default: none].",
+    help="Serve /readyz and /metrics on this port of localhost. Brokers that share a machine use "
+    "consecutive ports [default: none].",
 )
 @click.option(
     "--profile", metavar="NAME", help="Also create this profile for the cluster [default: ask on a terminal]."
@@ -61,9 +62,9 @@ PORT_MAX = 65_535
 def init(
     folder: Path, secure: bool, hosts: list[str], port: int, admin_port: int | None, profile: str | None
 ) -> None:
-    """Write ready settings for brokers and their clients.
+    """Write ready-to-use configuration files for brokers and their clients.
 
-    They go to DIR [default: kafka]. No file is overwritten, and the current profile stays as it is.
+    The files are written to DIR [default: kafka]. No file is overwritten, and the current profile is not changed.
 
     \b
     Examples:
@@ -77,9 +78,12 @@ def init(
     others = layout.client_texts(password) | ({USERS_FILE: f"{ADMIN}={password}\n"} if secure else {})
     for name in (*servers, *others, *([CERTS] if secure else [])):
         if os.path.lexists(folder / name):
-            raise Failure(f"{folder / name} exists, and nothing was written: name another folder")
+            raise Failure(f"{folder / name} already exists, so nothing was written. Choose another directory")
     if profile is not None and os.path.lexists(Profiles().file_of(profile)):
-        raise Failure(f"the profile {profile} exists, and nothing was written: give --profile another name")
+        raise Failure(
+            f"the profile {profile} already exists, so nothing was written. Choose another name with "
+            "--profile"
+        )
     if secure:
         _issue_certificates(layout)
     for name, text in (servers | others).items():
@@ -104,11 +108,12 @@ def _offer_profile(file: Path, name: str | None) -> None:
             and agrees(f"Create the profile {name} for this cluster?")
         ):
             command = command_line("profile", "create", name, "--command-config", str(file))
-            click.echo(f"a profile for this cluster: {command}", err=True)
+            click.echo(f"to create a profile for this cluster, run: {command}", err=True)
             return
     store.save(name, load_properties(file))
     click.echo(
-        f"created profile {name}: use it with --profile {name}, or after: kbroker profile use {name}",
+        f"created profile {name}. Use it with --profile {name}, or make it the current profile with "
+        f"`kbroker profile use {name}`",
         err=True,
     )
 
@@ -117,34 +122,37 @@ def _check(layout: Layout) -> None:
     path = str(layout.folder)
     if "," in path or not path.isprintable():
         raise click.UsageError(
-            f"{path!r} cannot stand in log.dirs: name a folder without commas and control characters"
+            f"{path!r} cannot be used in log.dirs. Choose a directory without commas or control characters "
+            "in its path"
         )
     remote = [member.host for member in layout.members if not is_loopback(member.host)]
     if any("*" in host for host in remote):
-        raise click.UsageError("--host takes no wildcard: clients connect to this name")
+        raise click.UsageError("--host cannot be a wildcard, because clients connect to this name")
     if remote and not layout.secure:
-        raise click.UsageError(f"other machines can reach {remote[0]}: add --secure")
+        raise click.UsageError(f"other machines can reach {remote[0]}. Add --secure")
     if 0 < len(remote) < len(layout.members):
         raise click.UsageError(
-            f"each --host is one broker, and {remote[0]} could not reach one on localhost: leave localhost out"
+            f"each --host is one broker, and {remote[0]} could not reach a broker on localhost. Remove "
+            "localhost"
         )
     if len(layout.members) == 2:
         raise click.UsageError(
-            "each --host is one broker, and two survive the loss of neither: name one, or three"
+            "each --host is one broker, and a cluster of two cannot survive the loss of either. Specify "
+            "one host, or three"
         )
     if len(layout.members) > 1 and any(member.peer_port > PORT_MAX for member in layout.members):
-        raise click.UsageError("--port leaves no room for two ports for each broker: choose a lower one")
+        raise click.UsageError("--port is too high, because each broker needs two ports. Choose a lower port")
     taken = {member.port for member in layout.members}
     if len(layout.members) > 1:
         taken |= {member.peer_port for member in layout.members}
     for port in filter(None, (member.admin_port for member in layout.members)):
         if port > PORT_MAX:
             raise click.UsageError(
-                "--admin-port leaves no room for a port for each broker: choose a lower one"
+                "--admin-port is too high, because each broker needs its own port. Choose a lower port"
             )
         if port in taken:
             raise click.UsageError(
-                f"--admin-port and --port both need port {port}: choose them further apart"
+                f"--admin-port and --port both need port {port}. Choose ports that are further apart"
             )
 
 
@@ -161,7 +169,7 @@ def _summary(folder: Path, layout: Layout) -> str:
     rows = [(layout.server_file(each), _described(each)) for each in layout.members]
     if layout.secure:
         rows.append((f"{CERTS}/", "certificates; clients need only ca.pem, and no broker needs ca.key"))
-        rows.append((USERS_FILE, f"the password of {ADMIN}, which the next files hold too"))
+        rows.append((USERS_FILE, f"the password of {ADMIN}, which is also in the files below"))
     rows += PURPOSES.items()
     starts = [shlex.quote(str(folder / layout.server_file(member))) for member in layout.members]
     return "\n".join(

@@ -41,7 +41,7 @@ def describe(path: Path, lists: Sequence[x509.CertificateRevocationList], now: d
     try:
         return [_description(path, each, lists, now) for each in certificates(path)]
     except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
-        raise Failure(printable(f"{path} holds a malformed certificate: {error}")) from None
+        raise Failure(printable(f"{path} contains a malformed certificate: {error}")) from None
 
 
 def _description(

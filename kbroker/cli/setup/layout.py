@@ -67,12 +67,14 @@ class Layout:
             )
         ]
         if len(self.members) > 1:
-            sections.append(properties_text("The cluster: equal on all brokers.", self._cluster()))
+            sections.append(
+                properties_text("Cluster options, which must be the same on all brokers.", self._cluster())
+            )
         if self.secure:
             sections += self._security(member)
         if member.admin_port:
             admin = {"kbroker.admin.host": "localhost", "kbroker.admin.port": str(member.admin_port)}
-            sections.append(properties_text("/readyz and /metrics, without TLS and logins.", admin))
+            sections.append(properties_text("/readyz and /metrics, without TLS or authentication.", admin))
         return "\n".join(sections)
 
     def client_texts(self, password: str) -> dict[str, str]:
@@ -119,6 +121,6 @@ class Layout:
             properties_text(
                 "`kbroker certs renew` in this folder replaces the keystore, without a restart.", tls
             ),
-            properties_text("`kbroker user` adds further users.", users),
-            properties_text("Other users may do only what `kbroker acl` allows them.", preset.ACL_OPTIONS),
+            properties_text("`kbroker user` adds more users.", users),
+            properties_text("Other users may do only what `kbroker acl` allows.", preset.ACL_OPTIONS),
         ]

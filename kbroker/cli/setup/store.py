@@ -71,8 +71,8 @@ class Store:
         """Return the authority, if it can still issue."""
         if self.certificate(AUTHORITY).not_valid_after_utc <= self._now:
             raise Failure(
-                f"the authority in {self.folder} has expired: "
-                f"renew it with `{certs_command(self.folder, 'renew', AUTHORITY)}`"
+                f"the authority in {self.folder} has expired. Renew it with "
+                f"`{certs_command(self.folder, 'renew', AUTHORITY)}`"
             )
         return self.authority
 
@@ -82,7 +82,8 @@ class Store:
         exists = os.path.lexists(path)
         if exists and not replace:
             raise Failure(
-                f"{path} exists: `{certs_command(self.folder, 'renew', name)}` renews it, --force replaces it"
+                f"{path} already exists. Replace it with --force, or renew it with "
+                f"`{certs_command(self.folder, 'renew', name)}`"
             )
         record = self.folder / "issued" / name / f"{identity.certificate.serial_number:x}.crt"
         files.create(record, identity.certificate_pem(), files.PUBLIC)
@@ -96,18 +97,19 @@ class Store:
         old = self.certificate(name)
         if not issued_by(old, self.certificate(AUTHORITY)):
             raise Failure(
-                f"{self.path(name)} is not signed by {self.folder / 'ca.key'}: ask its issuer to renew it"
+                f"{self.path(name)} is not signed by {self.folder / 'ca.key'}. Ask its issuer to renew it"
             )
         if old.serial_number in self._revoked:
             raise Failure(
-                f"{name} is revoked: to admit it again, run `{self._command_to_reissue(name, old)}`"
+                f"{name} is revoked. To issue a new certificate, run `{self._command_to_reissue(name, old)}`"
             )
         if name == AUTHORITY:
             try:
                 self.authority = self.authority.prolonged(now=self._now, days=days)
             except (ValueError, NotImplementedError) as error:
                 raise Failure(
-                    f"{self.path(name)} cannot be renewed unchanged ({error}): renew it with the tool that made it"
+                    f"{self.path(name)} cannot be renewed unchanged ({error}). Renew it with the tool that "
+                    "created it"
                 ) from None
             self._write_truststore(old)
         else:
@@ -128,8 +130,9 @@ class Store:
         }
         if any(each.subject not in covered for each in certificates(trusted)):
             raise Failure(
-                f"{trusted} also holds another authority, whose clients a revocation list would lock out: "
-                "add that authority's revocation list to the file (kbroker certs crl), or remove its certificate"
+                f"{trusted} also contains another CA, whose clients would be locked out by a revocation "
+                "list. Remove that CA's certificate from the file, or add its revocation list, which you "
+                "can print with `kbroker certs crl`"
             )
         records = list((self.folder / "issued" / name).glob("*.crt"))
         for record in records:
@@ -141,8 +144,9 @@ class Store:
         """Return the authority's revocation list in PEM. It may be empty."""
         if not self.authority.may_revoke():
             raise Failure(
-                f"the keyUsage of {self.path(AUTHORITY)} lacks cRLSign, so its revocation list would lock out every "
-                "client: deny the principal with `kbroker acl deny`, or change to another CA"
+                f"the keyUsage of {self.path(AUTHORITY)} does not include cRLSign, so its revocation list "
+                "would lock out every client. Switch to another CA, or deny the principal with `kbroker "
+                "acl deny`"
             )
         return self.issuer().revocation_list(self._revoked, now=self._now)
 
@@ -210,7 +214,8 @@ def create_authority(folder: Path, now: datetime, days: int) -> None:
     for path in (folder / "ca.key", folder / "ca.pem"):
         if os.path.lexists(path):
             raise Failure(
-                f"{path} exists: `{certs_command(folder, 'renew', AUTHORITY)}` prolongs it, --dir makes another elsewhere"
+                f"{path} already exists. Create another CA elsewhere with --dir, or extend this CA with "
+                f"`{certs_command(folder, 'renew', AUTHORITY)}`"
             )
     authority = new_authority(now=now, days=days)
     files.create(folder / "ca.key", authority.identity.key_pem(), files.PRIVATE)
@@ -224,7 +229,7 @@ def opened(folder: Path, now: datetime) -> Iterator[Store]:
         key = (folder / "ca.key").open("rb")
     except OSError as error:
         raise Failure(
-            f"{folder / 'ca.key'} cannot be read ({error.strerror}): {_cure_without_authority(folder)}"
+            f"{folder / 'ca.key'} cannot be read ({error.strerror}). {_cure_without_authority(folder)}"
         ) from None
     with key:
         fcntl.flock(key, fcntl.LOCK_EX)
@@ -235,8 +240,8 @@ def _cure_without_authority(folder: Path) -> str:
     """Name the authority that `kbroker init` has written nearby, if there is one."""
     for near in (folder / CERTS, Path(DEFAULT_FOLDER, CERTS)):
         if os.access(near / "ca.key", os.R_OK):
-            return f"for the authority in {near}, say --dir {shlex.quote(str(near))}"
-    return "name the authority's folder with --dir, or create one with `kbroker certs authority`"
+            return f"To use the CA in {near}, pass --dir {shlex.quote(str(near))}"
+    return "Specify the CA's directory with --dir, or create a CA with `kbroker certs authority`"
 
 
 def certificates(path: Path) -> list[x509.Certificate]:
@@ -249,7 +254,7 @@ def certificates(path: Path) -> list[x509.Certificate]:
     except (ValueError, x509.InvalidVersion):
         raise Failure(
             printable(
-                f"{path} holds no certificate in PEM or DER, or a damaged one: check it with `openssl x509`"
+                f"{path} does not contain a valid PEM or DER certificate. Check the file with `openssl x509`"
             )
         ) from None
 
@@ -260,7 +265,7 @@ def revocation_lists(path: Path) -> list[x509.CertificateRevocationList]:
         return [x509.load_pem_x509_crl(block) for block in _CRL.findall(files.read(path))]
     except ValueError:
         raise Failure(
-            printable(f"{path} holds a damaged revocation list: check it with `openssl crl`")
+            printable(f"{path} contains a damaged revocation list. Check it with `openssl crl`")
         ) from None
 
 
@@ -277,15 +282,17 @@ def _load_authority(folder: Path) -> Authority:
     try:
         key = serialization.load_pem_private_key(files.read(path), password=None)
     except TypeError:
-        raise Failure(f"{path} is encrypted: decrypt it with `openssl pkey`") from None
+        raise Failure(f"{path} is encrypted. Decrypt it with `openssl pkey`") from None
     except (ValueError, UnsupportedAlgorithm):
-        raise Failure(f"{path} holds no private key in PEM: restore it from a backup") from None
+        raise Failure(f"{path} does not contain a PEM private key. Restore the file from a backup") from None
     if not isinstance(key, Key):
-        raise Failure(f"{path} is neither an ECDSA nor an RSA key: create an authority in another --dir")
+        raise Failure(
+            f"{path} is neither an ECDSA nor an RSA key. Create a CA in another directory with --dir"
+        )
     for certificate in certificates(folder / "ca.pem"):
         if certificate.public_key() == key.public_key():
             return Authority(Identity(key, certificate))
     raise Failure(
-        f"{path} belongs to no certificate in {folder / 'ca.pem'}: after a change of the CA, name its new "
-        "folder with --dir. Otherwise restore both from one backup"
+        f"{path} does not match any certificate in {folder / 'ca.pem'}. If you changed the CA, specify its "
+        "new directory with --dir. Otherwise, restore both files from the same backup"
     )

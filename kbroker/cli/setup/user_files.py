@@ -41,12 +41,15 @@ class UserFiles:
         self._folder = Path(os.path.abspath(folder))
         if administrator.sasl is None:
             raise Failure(
-                "--client-files writes the addresses of this connection, which has no SASL login: "
-                "connect to the listener that the user will use"
+                "--client-files writes the addresses of this connection, which has no SASL login. Connect "
+                "to the listener that the user will use"
             )
         for text in (login.user, str(self._folder)):
             if not text.isprintable() or text != text.strip():
-                raise Failure(f"kcat.conf cannot hold {text!r}: remove control characters and outer spaces")
+                raise Failure(
+                    f"kcat.conf cannot contain {text!r}. Remove control characters and leading or "
+                    "trailing spaces"
+                )
         trusted = _trusted_certificates(administrator)
         self._settings = replace(
             administrator,
@@ -66,12 +69,15 @@ class UserFiles:
             if len(line.encode()) > KCAT_LINE_BYTES_MAX:
                 option = line.partition("=")[0]
                 raise Failure(
-                    f"kcat.conf cannot hold a line above {KCAT_LINE_BYTES_MAX} bytes: shorten {option}"
+                    f"kcat.conf cannot contain a line longer than {KCAT_LINE_BYTES_MAX} bytes. Shorten "
+                    f"{option}"
                 )
         for name, text in self._texts.items():
             if os.path.lexists(folder / name) and files.read(folder / name) != text.encode():
                 raise Failure(
-                    printable(f"{folder / name} exists, and nothing was changed: name another folder")
+                    printable(
+                        f"{folder / name} already exists, so nothing was changed. Choose another directory"
+                    )
                 )
 
     async def check_login(self, *, is_new_user: bool) -> None:
