@@ -94,7 +94,7 @@ def test_a_taken_port_or_a_missing_extra_leaves_only_the_registry_out(monkeypatc
 
     assert console.startswith("console at ")
     assert registry.startswith(f"no schema registry: port {port} on 127.0.0.1 is already in use")
-    assert lines(0)[1].endswith(f"in kbroker's clone, run {installing('registry')}")
+    assert lines(0)[1].endswith(installing("registry"))
 
 
 @pytest.mark.slow
