@@ -118,6 +118,7 @@ def start(
             overrides.append("kbroker.retention.suspended=true")
         settings = load(port=port, overrides=overrides, config=config)
         settings.check_exposure(insecure)
+        _check_secured_data(settings)
         warn_if_alone(settings)
         if only_checks:
             check(settings)
@@ -234,6 +235,22 @@ def load(*, port: int | None, overrides: list[str], config: str | None) -> Setti
             "or set the port in listeners"
         )
     return settings
+
+
+def _check_secured_data(settings: Settings) -> None:
+    """Refuse to serve one broker's directory of a `dev --secure` cluster without ACLs."""
+    from kbroker.children.secured import MARKER_FILE, is_secured
+    from kbroker.errors import StartError
+
+    parent, name = os.path.split(os.path.realpath(settings.log_dir))
+    if name.startswith("broker-") and not settings.authorizer_class_name and is_secured(parent):
+        from kbroker.client.shell import shell_line
+
+        command = shell_line(["kbroker", "dev", "--secure", "--data-dir", parent])
+        raise StartError(
+            f"{settings.log_dir} belongs to a secured cluster. Start it with `{command}`, "
+            f"or delete {parent}/{MARKER_FILE} to serve the data without security"
+        )
 
 
 def host_name() -> str:
