@@ -48,12 +48,12 @@ VERBS = {
         "kbroker.cli.schema", "schema", "List, show, compare, register, check and delete schemas."
     ),
     "console": Verb(
-        "kbroker.cli.console", "console", "Serve web pages of a cluster's topics, records and groups."
+        "kbroker.cli.console", "console", "Serve a web console for a cluster's topics, records and groups."
     ),
     "registry": Verb(
         "kbroker.cli.registry",
         "registry",
-        "Serve Avro, Protobuf and JSON schemas by Confluent's REST API.",
+        "Serve Avro, Protobuf and JSON schemas through Confluent's REST API.",
     ),
     "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics, brokers and groups."),
     "cluster": Verb(
@@ -65,7 +65,11 @@ VERBS = {
         "kbroker.cli.user", "user", "Create, list and delete SCRAM users, and change their passwords."
     ),
     "certs": Verb("kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."),
-    "init": Verb("kbroker.cli.setup.init", "init", "Write ready settings for brokers and their clients."),
+    "init": Verb(
+        "kbroker.cli.setup.init",
+        "init",
+        "Write ready-to-use configuration files for brokers and their clients.",
+    ),
     "acl": Verb(
         "kbroker.cli.acl", "acl", "Create, list and remove ACLs, which allow or deny operations to users."
     ),
@@ -83,7 +87,7 @@ VERBS = {
         "Make a cluster match a file of topics, users, ACLs, quotas and schemas.",
     ),
     "export": Verb("kbroker.cli.moving", "export", "Write a cluster's topics, ACLs and quotas to a file."),
-    "import": Verb("kbroker.cli.moving", "import_", "Apply a file of `kbroker export` to a cluster."),
+    "import": Verb("kbroker.cli.moving", "import_", "Apply a file written by `kbroker export` to a cluster."),
     "mirror": Verb(
         "kbroker.cli.mirror.commands",
         "mirror",

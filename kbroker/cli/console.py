@@ -66,7 +66,7 @@ async def console(
     socket_fd: int | None,
     registry_fd: int | None,
 ) -> None:
-    """Serve web pages of a cluster's topics, records and groups.
+    """Serve a web console for a cluster's topics, records and groups.
 
     Prints a link with a token, which is random unless $KBROKER_CONSOLE_TOKEN has one.
 

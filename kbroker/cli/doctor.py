@@ -54,7 +54,7 @@ CHECK_WIDTH = 24
     metavar="URL",
     help="Also register a schema at this registry, read it, and delete it.",
 )
-@click.option("--console", metavar="URL", help="Also ask this console whether it reaches the brokers.")
+@click.option("--console", metavar="URL", help="Also check that this console can reach the brokers.")
 @remote
 async def doctor(
     session: Session,

@@ -123,7 +123,7 @@ async def import_(
     schema_registry: str | None,
     **flags: Any,
 ) -> None:
-    """Apply a file of `kbroker export` to a cluster.
+    """Apply a file written by `kbroker export` to a cluster.
 
     FILE may be any file of `kbroker apply`, or - for stdin. It is validated completely before the first change. Then
     DENY ACLs, ALLOW ACLs, users, group configs, topics, schemas and quotas are applied, in this order. Nothing is
@@ -210,7 +210,7 @@ def _report(session: Session, plan: Plan, *, dry_run: bool) -> None:
     ]
     if users:
         creation = session.commands.line("user create", "NAME" if users[1:] else users[0])
-        lines.append(f"set the passwords of these users anew, with `{creation}`: {', '.join(users)}")
+        lines.append(f"set the passwords of these users again with `{creation}`: {', '.join(users)}")
     document = {"dry_run": dry_run, "changes": changes, "warnings": warnings, "users_without_password": users}
     session.done(lines, document)
     for warning in warnings:

@@ -83,7 +83,7 @@ async def registry(
     socket_fd: int | None,
     require_login: bool,
 ) -> None:
-    """Serve Avro, Protobuf and JSON schemas by Confluent's REST API.
+    """Serve Avro, Protobuf and JSON schemas through Confluent's REST API.
 
     Schemas are stored in a topic, so several instances can run at once. Requires the `registry` extra. If the extra
     is missing, the error message shows how to install it.

@@ -13,8 +13,8 @@ _NUMBER = re.compile(r"[0-9]{1,19}")
 LIKE_A_TIME_FROM = 10**7
 AS_A_TIME = "a time is written as @1766069000 or 2026-11-24T10:00:00Z"
 FORMS = (
-    "beginning, end, an OFFSET, -N (the last N), a time (2026-11-24T10:00:00Z, @SECONDS, @MILLISECONDS) or 15m "
-    "(ago; s m h d w)"
+    "beginning, end, an OFFSET, -N (the last N), a time (2026-11-24T10:00:00Z, @SECONDS, @MILLISECONDS) or an age "
+    "such as 15m (units: s, m, h, d, w)"
 )
 
 

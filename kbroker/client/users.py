@@ -24,7 +24,7 @@ ITERATIONS_MIN = 4096  # also the default, as in Kafka
 def new_password_in(data: bytes) -> str:
     """Return the password in a file's or a variable's bytes. ValueError for one that is most likely a mistake."""
     if len(data) > PASSWORD_BYTES_MAX:
-        raise ValueError(f"the password is longer than {PASSWORD_BYTES_MAX} bytes: is it the right file?")
+        raise ValueError(f"the password is longer than {PASSWORD_BYTES_MAX} bytes. Is it the right file?")
     try:
         password = decode_text(data, may_quote=False).rstrip("\r\n")
     except ValueError as error:

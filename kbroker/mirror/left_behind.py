@@ -57,6 +57,6 @@ def topics_of(groups: Collection[str], topics: Collection[str]) -> dict[str, tup
     if any(name.startswith("_") and not name.startswith("__") for name in topics):
         from kbroker.client.resending.receipts import topic_of  # it imports the readers of records
 
-        cost = "`kbroker group resend` offers the jobs again that it has already sent"
+        cost = "`kbroker group resend` will offer to resend jobs that it has already sent"
         found |= {topic_of(each): (each, cost) for each in groups if topic_of(each) in topics}
     return found

@@ -72,7 +72,10 @@ def test_values_of_another_format_are_hex_and_the_first_ones_are_named(cli, topi
 
     done = cli("consume", topic, "-e", "--value-as", "int")
 
-    assert ("61 62 63\n" * 7, 5) == (done.out, done.err.count("an integer has 1, 2, 4 or 8 bytes, not 3"))
+    assert ("61 62 63\n" * 7, 5) == (
+        done.out,
+        done.err.count("an integer must have 1, 2, 4 or 8 bytes, not 3"),
+    )
 
 
 def test_json_lines_name_the_format_and_are_not_taken_for_a_copy(cli, topic, send):

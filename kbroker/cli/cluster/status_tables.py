@@ -195,7 +195,7 @@ TIERING = Table(
         "The number of objects found missing by the last bucket scan or during a copy.",
         NUMBER,
     ),
-    Column("problem", "reason", "The next step, if objects are lost.", PROSE),
+    Column("problem", "reason", "What to do if objects are lost.", PROSE),
     under="tiering",
     label="tiering",
 )

@@ -328,10 +328,10 @@ def _check_versions(check: str, answer: ApiVersionsResponse) -> Finding:
     for key, (name, oldest, since) in NEEDED.items():
         newest = known[key].max_version if key in known else None
         if newest is None or newest < oldest:
-            has = "in no version" if newest is None else f"up to version {newest}"
+            has = f"does not support {name}" if newest is None else f"supports {name} up to version {newest}"
             return failed(
                 check,
-                f"the broker supports {name} {has}, but version {oldest} is required",
+                f"the broker {has}, but version {oldest} is required",
                 f"use Kafka {since} or later",
             )
     return ok(

@@ -65,7 +65,7 @@ def _same_schema(text: str, id: int) -> Finding:
     return failed(
         "registry: read",
         f"id {id} refers to a different schema",
-        "let only one kind of registry write to its topic",
+        "make sure that only one kind of registry writes to the schema topic",
     )
 
 

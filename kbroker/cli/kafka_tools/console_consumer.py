@@ -73,7 +73,7 @@ def _parser() -> Parser:
     parser.flag("--topic", help="the topic to read")
     parser.flag("--include", "--whitelist", type=topic_pattern, metavar="REGEX", help="the topics to read")
     parser.flag("--group", help="read as a member of this group, and commit offsets")
-    parser.switch("--from-beginning", help="begin at the first record, not at the end")
+    parser.switch("--from-beginning", help="start at the earliest offset instead of the latest")
     parser.flag("--partition", type=number(0), metavar="N", help="read only this partition")
     parser.flag("--offset", type=_offset, help="with --partition: earliest, latest or a number")
     parser.flag("--max-messages", type=number(-1), default=-1, metavar="N", help="stop after N records")

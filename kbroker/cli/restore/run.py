@@ -309,8 +309,8 @@ def _print(result: dict[str, Any], wish: Wish) -> None:
         click.echo(printable(f"groups with restored offsets: {', '.join(result['groups']) or 'none'}"))
     if lost := result["missing_internal"]:
         click.echo(
-            "groups may have older offsets or none, and open transactions may be aborted, because records "
-            f"were lost from {', '.join(lost)}"
+            "groups may have older offsets or none, and open transactions may be aborted: "
+            f"lost are {', '.join(lost)}"
         )
     if result["retention_suspended"]:
         resume = wish.on_target("config set topic", "--unset", RETENTION_SUSPENDED)

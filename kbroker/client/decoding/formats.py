@@ -77,14 +77,14 @@ def as_connect(data: bytes) -> Decoded:
 def as_integer(data: bytes) -> Decoded:
     """Read a signed big-endian integer, as Kafka's Short-, Integer- and LongSerializer write it."""
     if len(data) not in (1, 2, 4, 8):
-        raise Undecodable(f"an integer has 1, 2, 4 or 8 bytes, not {len(data):,}")
+        raise Undecodable(f"an integer must have 1, 2, 4 or 8 bytes, not {len(data):,}")
     return Decoded(Form.JSON, b"%d" % int.from_bytes(data, signed=True), (f"int{8 * len(data)}",))
 
 
 def as_float(data: bytes) -> Decoded:
     """Read a big-endian IEEE 754 number, as Kafka's Float- and DoubleSerializer write it."""
     if len(data) not in _FLOATS:
-        raise Undecodable(f"a floating-point number has 4 or 8 bytes, not {len(data):,}")
+        raise Undecodable(f"a floating-point number must have 4 or 8 bytes, not {len(data):,}")
     (number,) = _FLOATS[len(data)].unpack(data)
     if len(data) == 4:  # the fewest digits that give these bytes: 0.1, not 0.10000000149011612
         rounded = (float(f"{number:.{digits}g}") for digits in range(1, 10))
