@@ -225,7 +225,7 @@ def _letters_as_json(letters: DeadLetters | None) -> dict[str, Any] | None:
 def _waiting_in_words(letters: DeadLetters | None) -> list[str]:
     return [
         f"{each.topic}-{each.partition}: {each.records} dead letter{_plural_s(each.records)} from offset "
-        f"{each.first_offset} on cannot be written: {each.message}"
+        f"{each.first_offset} onward cannot be written: {each.message}"
         for each in (letters.waiting.values() if letters else ())
     ]
 

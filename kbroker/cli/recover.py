@@ -151,11 +151,7 @@ def recover(
         if found.origin is None:
             click.echo(
                 "\nRecovered. "
-                + (
-                    _STEPS_OF_DRILL.splitlines()[0]
-                    if drill
-                    else "The broker can start on its own, as before."
-                )
+                + (_STEPS_OF_DRILL.splitlines()[0] if drill else "The broker can start alone, as before.")
             )
         else:
             click.echo(f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.")

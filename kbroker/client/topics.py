@@ -68,7 +68,7 @@ async def mirroring_of(cluster: Cluster, name: str) -> str | None:
     if mark.state is TopicState.STOPPED:
         return (
             f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). Delete it to copy it "
-            "again, or make it writable as it is by forcing `kbroker mirror promote`"
+            "again, or make it writable as it is by passing --force to `kbroker mirror promote`"
         )
     return f"{name} follows the cluster {mark.cluster_id}, and is read-only until you run `kbroker mirror promote`"
 

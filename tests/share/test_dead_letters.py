@@ -169,7 +169,7 @@ def test_the_log_the_metrics_and_group_describe_say_why_letters_wait(scene, capl
     eventually(scene.waiting)
     why = "the topic dlq.jobs does not exist. Create it with errors.deadletterqueue.group.enable=true"
     assert (
-        f"jobs-0: 2 dead letters from offset 0 on cannot be written: {why}\n"
+        f"jobs-0: 2 dead letters from offset 0 onward cannot be written: {why}\n"
         == scene.command("group describe jobs").stderr
     )
     waiting = {
