@@ -194,7 +194,9 @@ class Report(NamedTuple):
         if not changed:
             return []
         start_over = (
-            "If you have gone back to the source, it is simplest to start over. Stop the clients of this "
+            "If you have gone back to the source, it is simplest to start over. Follow the steps under "
+            '"A second attempt" in docs/mirror.md, or the topics can lose their replication factor and '
+            "tiering. In those steps, you stop the mirror and the clients of this "
             f"attempt in both clusters, and delete {', '.join(changed)} at the target, "
             f"{self._loss_of(changed)}."
         )

@@ -23,10 +23,13 @@ def test_a_second_attempt_keeps_the_replication_factor_and_tiering(old, new, mir
     monkeypatch.chdir(tmp_path)
     section = (ROOT / "docs/mirror.md").read_text().partition("## A second attempt")[2].partition("\n##")[0]
     commands = re.findall(r"\$ kbroker ((?:topic|export|import) .*) --command-config (old|new)", section)
-    for topic in "orders", "invoices":
-        old.produce(old.create_topic(topic, 6), "first", partition=0)
+    for topic in "orders", "invoices", "earlier-stage":
+        old.produce(old.create_topic(topic, 6, {"retention.ms": "86400000"}), "first", partition=0)
     mirror("promote")
+    run(new, "config", "set", "topic", "earlier-stage", "retention.ms=-1")
     old.produce("orders", "second", partition=0)
+    (tmp_path / re.search(r"kbroker export (\S+)", section)[1]).write_text("from an earlier attempt")
+    assert '"A second attempt" in docs/mirror.md' in mirror("promote", "--dry-run", code=1).stderr
 
     for command, side in commands:
         consent = ["--yes"] if command.startswith("topic delete") else []
@@ -38,4 +41,5 @@ def test_a_second_attempt_keeps_the_replication_factor_and_tiering(old, new, mir
     for topic in "orders", "invoices":
         partitions = json.loads(run(new, "topic", "describe", topic, "-o", "json").stdout)["partitions"]
         assert [3] * 6 == [len(each["replicas"]) for each in partitions]
+    assert "-1" == run(new, "config", "get", "topic", "earlier-stage", "retention.ms").stdout.strip()
     assert re.search(r"remote.storage.enable\W+true", run(new, "export", "-").stdout)
