@@ -125,6 +125,8 @@ async def consequences_of(
         if topic := (change.values[DEAD_LETTER_TOPIC] or "").strip():
             if topic not in accepting:
                 accepting[topic] = await _look_up(cluster, _accepts_dead_letters(cluster, topic), seconds)
+            if former and former != topic and await _look_up(cluster, _is_missing(cluster, former), seconds):
+                former = None  # it has no dead letters to resend
             found.warnings.extend(_group_warnings(change.name, former, topic, accepting[topic], commands))
         elif (former or before is None) and (
             loss := await _job_loss(cluster, change.name, former, commands, seconds)
@@ -227,6 +229,14 @@ async def _configs_before(
     if configs is None:
         return None
     return {each.name: each.value or "" for each in configs if is_relevant(each.name, each.config_source)}
+
+
+async def _is_missing(cluster: Cluster, topic: str) -> bool:
+    try:
+        await admin.describe_configs(cluster, admin.TOPIC, topic, [TAKES_DEAD_LETTERS])
+    except KafkaError as error:
+        return error.code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
+    return False
 
 
 async def _accepts_dead_letters(cluster: Cluster, topic: str) -> bool:

@@ -58,6 +58,9 @@ CASES = {
     "local config of a copy": Case("topic", COPY, "min.insync.replicas", "1", None),
     "tiered without consent": Case("topic", {}, TIERED, "true", None),
     "valid dead-letter topic": Case("group", {}, DEAD_LETTER_TOPIC, "dlq.a", None),
+    "corrected dead-letter topic": Case(
+        "group", {DEAD_LETTER_TOPIC: "dlq.typo"}, DEAD_LETTER_TOPIC, "dlq.a", None
+    ),
     "same dead-letter topic": Case("group", WITH_LETTERS, DEAD_LETTER_TOPIC, "dlq.a", None),
     "never had a dead-letter topic": Case("group", {}, DEAD_LETTER_TOPIC, None, None),
 }
