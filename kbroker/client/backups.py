@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import Disconnected, TooOld, Unreachable, raise_error
+from kbroker.client.errors import ClientError, Disconnected, TooOld, Unreachable, raise_error
 from kbroker.config.tiering import COPY_DISABLE, DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_left_out
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import (
@@ -96,6 +96,15 @@ async def lacks_bucket(cluster: Cluster) -> bool:
         return False
     backup = await connection.ask(DescribeBackupRequest())
     return not (backup.url or backup.error_code)
+
+
+async def backup_url(cluster: Cluster) -> str | None:
+    """Return the URL that the cluster backs up to, or None if it has no bucket or does not report one."""
+    with suppress(KafkaError, ClientError):
+        connection = await cluster.any()
+        if connection.offers(DescribeBackupRequest):
+            return (await connection.ask(DescribeBackupRequest())).url or None
+    return None
 
 
 async def missing_url_warnings(cluster: Cluster) -> list[str]:

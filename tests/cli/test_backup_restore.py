@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 from contextlib import ExitStack
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
@@ -363,12 +364,14 @@ def test_a_producer_of_the_deleted_topic_loses_no_record_to_its_old_sequence_num
 
 
 def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted_one_back(
-    cli, broker, backup, restore
+    cli, broker, backup, restore, monkeypatch
 ):
     backup.point(backup.entry(batch_at(0, 3)))
     broker.produce("t", *["the successor's"] * 4)
     successor = broker.call(lambda node: node.cluster.state.topics["t"].id)
     backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", successor.int)))
+    assert ["restore"] == [words[1] for words in commands_in(restore(code=1))], "the broker has no bucket"
+    monkeypatch.setattr(target, "backup_url", AsyncMock(return_value=URL))
 
     beside, _saving, copy, deletion, in_place = commands_in(restore(code=1))  # the point above has saved it
 
@@ -438,7 +441,7 @@ def test_a_record_that_arrives_in_an_empty_topic_after_its_check_is_not_overwrit
 
     monkeypatch.setattr(target, "_delete_if_empty", produce_first)
 
-    assert "the topic t has records" in restore(code=1).err
+    assert "the topic t has been written to" in restore(code=1).err
 
     broker.produce("t", "1")
     assert [0, 1] == offsets(broker)

@@ -49,8 +49,27 @@ def test_a_restore_points_to_the_restore_points_before_a_wrong_config(
     for said in refusal.err, empty.err:
         [listing] = re.findall(r"has no records of t, .*\n.*`kbroker (.*)`.\n.*--at TIME", said)
         assert before in [row[1] for row in cli(*shlex.split(listing)).rows]
+    assert refusal.err.index("--at TIME") < refusal.err.index("--as t-restored")
+    assert "has records" not in refusal.err
     assert "has no records" not in earlier.err
     assert ([], ["a", "b"]) == (values(broker, "empty"), values(broker, "earlier"))
+
+
+def test_a_refused_restore_from_an_older_prefix_copies_new_records_through_the_current_one(
+    cli, broker, tmp_path
+):
+    older = f"file://{tmp_path}/older"
+    with Broker(kbroker_bucket_url=older) as former:
+        former.produce(former.create_topic("t", 1), "old")
+        run(former, "backup", "now")
+    broker.produce(broker.create_topic("t", 1), "new")
+
+    refusal = cli("backup", "restore", older, "--topic", "t", code=1).err
+    for command in re.findall(r"(?m)^ +kbroker (.*)$", refusal)[1:]:
+        cli(*shlex.split(command))
+
+    assert (["old"], ["new"]) == (values(broker, "t"), values(broker, "t-new"))
+    assert re.search(r"Only if both commands succeed.*\n +kbroker topic delete", refusal)
 
 
 def test_backup_now_reports_a_rolled_back_store_until_its_objects_are_back(cli, broker, bucket, tmp_path):

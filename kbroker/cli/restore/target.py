@@ -15,6 +15,7 @@ from kbroker.cli.restore import rights, tiering
 from kbroker.cli.restore.origin import Origin, earlier_points_hint
 from kbroker.cli.restore.wish import Wish, notice
 from kbroker.client import admin
+from kbroker.client.backups import backup_url
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import NotArrived, TopicError, raise_error
 from kbroker.client.fetching import read_partition
@@ -106,7 +107,7 @@ async def check_unused(cluster: Cluster, there: TopicWriter | None, origin: Orig
         return
     ends = await _ends(cluster, there)
     if any(ends):
-        raise _refusal(there, ends, origin, wish)
+        raise _refusal(there, ends, origin, wish, await backup_url(cluster))
 
 
 async def create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
@@ -202,7 +203,7 @@ async def _delete_if_empty(cluster: Cluster, there: TopicWriter, origin: Origin,
         )
     async with there.held(cluster, REPLACED) as ends:
         if any(ends):
-            raise _refusal(there, ends, origin, wish)
+            raise _refusal(there, ends, origin, wish, await backup_url(cluster))
         await admin.delete_topic_by_id(cluster, there.id.bytes)
     notice(f"replacing the empty topic {there.name}")
 
@@ -235,24 +236,31 @@ async def _create(cluster: Cluster, origin: Origin, wish: Wish) -> TopicWriter:
     return TopicWriter(wish.target, UUID(bytes=topic_id), len(topic.entries), origin.mark)
 
 
-def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish) -> Failure:
+def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish, own_url: str | None) -> Failure:
+    """`own_url` is where `backup now` writes. It can differ from the URL that is being restored."""
     topic, name = origin.topic, there.name
-    lines = [f"the topic {name} has records, and a restore never overwrites records."]
+    lines = [f"the topic {name} has been written to, and a restore replaces only an unused topic."]
     beside = f"    {wish.command(topic.id, restored_name(name))}"
     hint = [f"  {line}" for line in earlier_points_hint(origin, wish)]
-    if there.id == topic.id:
-        return Failure("\n".join([*lines, "  Restore the backup under another name:", beside, *hint]))
-    if len(ends) == len(topic.entries) and all(
-        end >= entry.end for end, entry in zip(ends, topic.entries, strict=True)
+    if topic.is_empty:
+        anyway = "  If you want the topic without any records, restore this point under another name:"
+        return Failure("\n".join([*lines, *hint, anyway, beside]))
+    if (
+        there.id != topic.id
+        and len(ends) == len(topic.entries)
+        and all(end >= entry.end for end, entry in zip(ends, topic.entries, strict=True))
     ):
         lines.append("  If an earlier run has restored it, nothing is left to do.")
+    if there.id == topic.id or own_url is None:
+        return Failure("\n".join([*lines, "  Restore the backup under another name:", beside, *hint]))
     living = ("--topic", name, "--id", uuid_text(there.id), "--as", f"{name}-new")
     lines += [
         f"  Either restore the topic from {origin} under another name:",
         beside,
-        f"  Or stop the producers of {name}, copy its records to {name}-new, and replace it:",
+        f"  Or stop the producers of {name}, and copy its records to {name}-new:",
         f"    {wish.other('backup', 'now')}",
-        f"    {wish.other('backup', 'restore', wish.url, *living)}",
+        f"    {wish.other('backup', 'restore', own_url, *living)}",
+        f"  Only if both commands succeed and {name}-new has the records, replace {name}:",
         f"    {wish.on_target('topic delete')}",
         f"    {wish.command(topic.id, name)}",
     ]
