@@ -192,7 +192,11 @@ def _add_command(permission: Permission, help: str) -> None:
             line = session.commands.line(
                 "acl allow", user.removeprefix("User:"), "consume", options=["--group", "NAME"]
             )
-            click.echo(f"a consumer in a group also needs: `{line}`", err=True)
+            click.echo(
+                "to consume as a member of a group, the user also needs access to that group. Grant it with "
+                f"`{line}`",
+                err=True,
+            )
 
 
 _add_command(
@@ -289,7 +293,10 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
         ignored = await acls.ignored(cluster, found)
     session.show(ACLS, map(Acl.in_words, found))
     if ignored:
-        click.echo(f"warning: this cluster ignores ACLs for networks, until you {acls.UPGRADE}", err=True)
+        click.echo(
+            f"warning: this cluster ignores ACLs whose host is a network range until you {acls.UPGRADE}",
+            err=True,
+        )
 
 
 @acl.command()

@@ -132,7 +132,9 @@ def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: boo
     "--dry-run", is_flag=True, help="Only show the plan. Exit with status 0 even if there are changes."
 )
 @click.option(
-    "--prune", is_flag=True, help="Delete resources that match the file's prefixes but are not in the file."
+    "--prune",
+    is_flag=True,
+    help="Delete resources that are not in the file, if their names start with one of the file's `prefixes`.",
 )
 @click.option(
     ALLOW_DELETE,
@@ -143,13 +145,16 @@ def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: boo
     ALLOW_WIDER_ACCESS, is_flag=True, help="Allow deleting a DENY ACL, or the last ACL of a resource."
 )
 @click.option(
-    "--reset-passwords", is_flag=True, help="Reset all passwords, including those that cannot be compared."
+    "--reset-passwords",
+    is_flag=True,
+    help="Reset all passwords, even if the command cannot check whether they have changed.",
 )
 @click.option(
     "--dev",
     is_flag=True,
-    help="Adapt the file to a development cluster. Limits replicas to the number of brokers, and skips "
-    "ACLs, schemas or users if the authorizer, the registry or the password is missing.",
+    help="Adapt the file to a development cluster. Limits replicas to the number of brokers. Skips "
+    "ACLs if there is no authorizer, schemas if there is no registry, and users whose password "
+    "is missing.",
 )
 @click.option(
     "--json-schema",
@@ -182,10 +187,11 @@ async def apply(
 ) -> None:
     """Make a cluster match a file of topics, users, ACLs, quotas and schemas.
 
-    FILE is YAML, or the JSON of `kbroker export`; - is stdin. The command validates all of it, shows the plan, asks on
-    a terminal, and compares the result with the file. It is safe to repeat. docs/apply.md describes the file.
+    FILE is a YAML file, a JSON file written by `kbroker export`, or - for stdin. The command validates the file, shows
+    the plan, and asks for confirmation on a terminal. After making the changes, it checks that the cluster matches the
+    file. It is safe to repeat. See docs/apply.md for the file format.
 
-    A later FILE, such as an environment's, adds entries, and replaces single fields and configs of the earlier ones.
+    Multiple files are merged in order. Each file can add entries, and override individual fields and configs.
 
     \b
     Examples:
@@ -202,7 +208,8 @@ async def apply(
         if flags["prune"] and not read.definitions.prefixes:
             raise WrongDefinition(
                 "the file has no prefixes, so --prune would delete nothing. If it extends another file, "
-                "pass that file first. If it lists all your entries, add `prefixes: [PREFIX]`"
+                "pass that file first. Otherwise, make sure that the file lists every resource that you want "
+                "to keep, and add `prefixes: [PREFIX]`"
             )
         async with provisioning(session, cluster, read, schema_registry, Choices(**flags)) as provisioner:
             if not is_preview:
@@ -219,7 +226,8 @@ async def apply(
         if lacking and not is_preview:
             why = f"; {CANNOT_ASK}" if YES in lacking else ""
             raise WrongDefinition(
-                f"the plan needs {' and '.join(lacking)}. Add that to the command, or correct the file{why}"
+                f"the plan needs {' and '.join(lacking)}. Run the command again with {' and '.join(lacking)}, "
+                f"or correct the file{why}"
             )
     _conclude(session, plan, check=check, is_preview=is_preview)
 
@@ -360,8 +368,8 @@ def _conclude(session: Session, plan: Plan, *, check: bool, is_preview: bool) ->
         names = some_names(plan.unmanaged_principals)
         click.echo(
             printable(
-                f"ACLs of {names} on the file's prefixes are not compared, because `principals` does not "
-                "list them"
+                f"ACLs of {names} match the file's prefixes but are not compared, because the file's "
+                "`principals` list does not include these users"
             ),
             err=True,
         )

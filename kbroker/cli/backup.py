@@ -56,44 +56,46 @@ SUMMARIES_AT_ONCE = 16
 READS_AT_ONCE = 6  # of up to 8 MiB each
 
 _OF_TOPIC = (
-    Column("topic_id", "TOPIC ID", "With --topic, the topic's id in this point."),
+    Column("topic_id", "TOPIC ID", "With --topic, the topic's id in this restore point."),
     Column("topic_bytes", "TOPIC SIZE", "With --topic, the topic's size in bytes.", SIZE),
     Column(
         "last_of_topic_id",
         "LAST",
-        "With --topic, whether this is the last complete restore point with that id.",
+        "With --topic, whether this is the last complete restore point that contains this topic id.",
         Format(in_pipe=lambda is_last: is_last or None),
     ),
 )
 POINTS = Table(
     "One row for each restore point.",
     Column("point", "POINT", "The point's number.", NUMBER),
-    Column("time", "TIME", "The point's time in UTC, in a format that --at accepts."),
+    Column("time", "TIME", "The restore point's time in UTC, in a format that --at accepts."),
     Column("state", "STATE", "`whole`, `partial` or `damaged`."),
     Column("topics", "TOPICS", "The number of topics.", NUMBER),
     Column("partitions", "PARTITIONS", "The number of partitions.", NUMBER),
     Column(
         "bytes",
         "SIZE",
-        "The size of its records in bytes, excluding records that exist only in the bucket.",
+        "The size of the restore point's records in bytes, excluding records that exist only in the bucket.",
         SIZE,
     ),
-    Column("why", "WHY", "The reason why it is partial or damaged.", PROSE),
-    json_field("time_ms", "Its time in milliseconds since 1970."),
-    json_field("cluster_id", "The cluster that wrote it."),
-    json_field("version", "That cluster's version of kbroker."),
+    Column("why", "WHY", "The reason why the restore point is partial or damaged.", PROSE),
+    json_field("time_ms", "The restore point's time in milliseconds since 1970."),
+    json_field("cluster_id", "The cluster that wrote the restore point."),
+    json_field("version", "The kbroker version that wrote the restore point."),
     *_OF_TOPIC,
     Column(
         "tiered_bytes",
         "TIERED",
-        "The size of its tiered records in bytes. Tables show this column only if a point has tiered "
+        "The size of the restore point's tiered records in bytes. Tables show this column only if a "
+        "restore point has tiered "
         "records.",
         SIZE,
     ),
 )
 FAULTS = Table(
-    "One row for each missing, damaged or offline object. The JSON document also has `ok`, `records`, the point's fields, "
-    "`left_out_topics`, and `borrowed_from`: the other prefixes from which tiered records were read.",
+    "One row for each missing, damaged or offline object. The JSON document also has `ok`, "
+    "`records`, the restore point's fields, "
+    "`left_out_topics`, and `borrowed_from`: the other bucket prefixes from which tiered records were read.",
     Column("partitions", "PARTITIONS", "The partitions that are missing records.", PROSE),
     Column("fault", "FAULT", "The object, and what is wrong with it.", PROSE),
     Column(
@@ -130,8 +132,8 @@ backup.add_command(restore)
     "-t",
     "--topic",
     metavar="TOPIC",
-    help="List only the points that contain this topic, with its id and size. LAST marks the last "
-    "complete point for each id.",
+    help="List only the restore points that contain this topic, and show the topic's id and size. The "
+    "LAST column marks the newest complete restore point for each topic id.",
 )
 @output_option
 @prints(POINTS)
@@ -212,9 +214,9 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
 def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) -> None:
     """Read a restore point completely, and verify its checksums.
 
-    Verifies the point that a restore would choose. Each missing, damaged or offline object is listed with its
-    offsets. The exit status is 1 if there are any, or if the point still depends on a former prefix. All tiered
-    records are read too, which can be a large amount of data.
+    Selects the same restore point as a restore would. Each missing, damaged or offline object is listed with its
+    offsets. The exit status is 1 if any object is listed, or if some tiered records have not yet been copied from a
+    previous bucket prefix. All tiered records are read too, which can be a large amount of data.
 
     \b
     Examples:
@@ -224,7 +226,7 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
     with _failures_told():
         choice, point = points.read_chosen(bucket, at_ms, allow_partial=allow_partial)
         if passed := choice.passed_over:
-            click.echo(printable(f"newer points skipped: {len(passed)} ({passed[0]})"), err=True)
+            click.echo(printable(f"newer restore points skipped: {len(passed)} ({passed[0]})"), err=True)
         state = points.state_of(point)
         store = archives.store_of(bucket, state, open_bucket).for_verification()
         records, lost = _check(bucket, store, point, state)
@@ -258,15 +260,16 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
     if offline and offline == len(faults):
         raise Failure(
             f"{which} has {counted(offline, 'offline object')}. The records are not lost, so do not delete "
-            "any. Move the objects back to an online storage class. Then verify again, because an offline "
-            "manifest or index hides the objects that it lists"
+            "any. Move the objects back to an online storage class. Then verify again, because the "
+            "objects listed in an offline manifest or index could not be checked"
         )
     if faults:
         raise Failure(
             f"{which} cannot be restored completely. Put these objects back, or restore the rest with "
             "--allow-partial"
             + (
-                ". Consumers stop at lost tiered records, but the disks may still have them. Do not delete "
+                ". Consumers cannot read past the lost tiered records, but the brokers' disks may still have "
+                "copies. Do not delete "
                 "any records until you have read docs/tiering.md#an-object-is-lost"
                 if found["tiered_bytes"]
                 else ""
@@ -275,7 +278,10 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
         )
     if borrowed:
         raise Failure(
-            printable(f"{which} matches its checksums, but {bucket.url} is not complete by itself. ")
+            printable(
+                f"{which} matches its checksums, but {bucket.url} still depends on tiered records under a "
+                "previous bucket prefix. "
+            )
             + "Run `kbroker backup now` until it succeeds, then verify again"
         )
 

@@ -33,9 +33,9 @@ def _refuse_url(ctx: click.Context, param: click.Parameter, url: str | None) -> 
 async def now(session: Session, timeout: int) -> None:
     """Back up all acknowledged records now, and wait for the restore point.
 
-    A point is written even if nothing has changed, so exit status 0 proves that backups work.
-    After a restore or a change of kbroker.bucket.url, the command also waits until tiered records are copied from the
-    former prefix. It checks that the tiered objects exist, but does not read them.
+    A restore point is written even if nothing has changed, so exit status 0 proves that backups work. After a restore
+    or a change of kbroker.bucket.url, the command also waits until tiered records are copied from the previous bucket
+    prefix. It checks that the tiered objects exist, but does not read them.
 
     \b
     Examples:

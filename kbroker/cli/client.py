@@ -55,7 +55,8 @@ CLIENTS = Table(
     Column(
         "throttled_percent",
         "throttled",
-        "The percentage of the interval in which a quota paused the most throttled connection.",
+        "The percentage of time that the client was throttled by a quota, measured on its most "
+        "throttled connection.",
         Format(is_right=True, on_terminal=lambda percent, _: f"{percent}%"),
     ),
     Column("brokers", "brokers", "The brokers that the client is connected to.", forms=(PIPE, JSON)),
@@ -71,7 +72,8 @@ CLIENTS = Table(
     Column(
         "uses",
         "uses",
-        "The client's written topics, read topics and groups, up to three of each.",
+        "The topics that the client produces to, the topics that it fetches from, and its groups. "
+        "Shows up to three of each.",
         PROSE,
         (TERMINAL,),
     ),

@@ -94,7 +94,7 @@ class Session:
             for node, error in sorted(cluster.silent.items()):
                 if isinstance(error, OtherCluster):
                     raise Failure(
-                        f"broker {node} is not at its advertised address. Correct its advertised.listeners"
+                        f"broker {node} was not found at its advertised address. Correct its advertised.listeners"
                     )
 
     def also_names(self, target: str) -> None:

@@ -68,7 +68,7 @@ async def console(
 ) -> None:
     """Serve a web console for a cluster's topics, records and groups.
 
-    Prints a link with a token, which is random unless $KBROKER_CONSOLE_TOKEN has one.
+    Prints a link that contains an access token. The token is random, unless you set $KBROKER_CONSOLE_TOKEN.
 
     \b
     Examples:

@@ -237,7 +237,7 @@ def _checked_paths(values: Sequence[str]) -> list[str]:
     paths = [path for value in values for path in paths_in(value)]
     with failing_as("nothing was applied from", paths):
         if any(os.path.exists(path) and not os.path.isfile(path) for path in paths):
-            raise click.UsageError("--apply reads its file twice. Specify a regular file, not a pipe")
+            raise click.UsageError("--apply needs to read the file twice. Specify a regular file, not a pipe")
         Files.at(paths)
     return paths
 

@@ -53,7 +53,11 @@ DELETED_OFFSETS = Table(
 )
 @positions.where_option("--to", help=f"The new position: {positions.HELP}.")
 @click.option("--by", "shift", type=int, metavar="N", help="Shift each offset by N. A negative N rewinds.")
-@click.option("--execute", is_flag=True, help="Apply the reset. Without it, only preview the new offsets.")
+@click.option(
+    "--execute",
+    is_flag=True,
+    help="Apply the reset. Without this option, the command only previews the new offsets.",
+)
 @remote
 @prints(RESETS)
 async def reset_offsets(

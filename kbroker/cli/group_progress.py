@@ -47,7 +47,10 @@ PROGRESS = Table(
     Column("committed", "committed", "The group's committed offset.", NUMBER),
     Column("end", "end", "The partition's log end offset.", NUMBER),
     Column(
-        "lag", "lag", "Offsets that the group has yet to consume. Unknown if nothing was committed.", NUMBER
+        "lag",
+        "lag",
+        "The number of offsets that the group has yet to consume. Unknown if nothing was committed.",
+        NUMBER,
     ),
     Column("member", "member", "The id of the member that the partition is assigned to."),
     Column("client", "client", "The assigned member's client id."),

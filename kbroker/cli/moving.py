@@ -62,10 +62,11 @@ async def export(
     """Write a cluster's topics, ACLs and quotas to a file.
 
     FILE [default: stdout] is JSON for `kbroker import` and `kbroker apply`. It has the configs that were set on topics
-    and groups, and the names of SCRAM users, but no passwords, records or offsets. Log in as a super user, because a
-    cluster hides topics from other users.
+    and groups, and the names of SCRAM users, but no passwords, records or offsets. Log in as a super user, because
+    other users may not be authorized to see every topic.
 
-    With --prefix, FILE is a team's YAML. It lacks schemas, and each section that this login cannot read completely.
+    With --prefix, FILE is YAML and contains only the resources with that prefix, such as those of one team. It omits
+    schemas, and any section that you are not authorized to read completely.
 
     \b
     Examples:
@@ -125,12 +126,12 @@ async def import_(
 ) -> None:
     """Apply a file written by `kbroker export` to a cluster.
 
-    FILE may be any file of `kbroker apply`, or - for stdin. It is validated completely before the first change. Then
+    FILE is any file that `kbroker apply` accepts, or - for stdin. It is fully validated before the first change. Then
     DENY ACLs, ALLOW ACLs, users, group configs, topics, schemas and quotas are applied, in this order. Nothing is
     deleted, and the command is safe to repeat.
 
-    Durations and sizes in the file take units, such as "7d". Before a config change that deletes records, the command
-    shows about how many, and asks on a terminal.
+    Durations and sizes in the file can have units, such as "7d". If a config change would delete records, the command
+    estimates how many, and asks for confirmation on a terminal.
 
     \b
     Examples:

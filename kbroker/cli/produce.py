@@ -278,8 +278,9 @@ def warn_of_other_hash(topic: str, followed: Followed) -> None:
     other = followed.partitioner
     click.echo(
         f"warning: the newest keys in {topic} match the {other} partitioner ({PARTITIONERS[other]}), in "
-        f"{followed.fitting} of {followed.keys} cases. This command uses a different partitioner, so its "
-        f"records may go to other partitions, where a tombstone deletes nothing. Use --partitioner {other}",
+        f"{followed.fitting} of {followed.keys} cases. This command uses a different partitioner, so "
+        "a record may go to a different partition than existing records with the same key, and a "
+        f"tombstone would then not delete them. Use --partitioner {other}",
         err=True,
     )
 
@@ -439,7 +440,8 @@ def _resume_advice(producer: Producer, names: Sequence[str]) -> str:
     unit = "file" if names else "line"
     if first is None:
         return (
-            f"{records} sent. With acks=0 nothing is acknowledged, so no safe {unit} to resume at is known."
+            f"{records} sent. With acks=0 nothing is acknowledged, so there is no way to tell which "
+            f"{unit} to resume from."
         )
     if names and first > len(names):
         return f"{records} acknowledged, and nothing is left to send."
@@ -450,7 +452,10 @@ def _resume_advice(producer: Producer, names: Sequence[str]) -> str:
     elif last == first:
         stored = f"That {unit} may already be stored, but no later {unit} is."
     else:
-        stored = f"Some {unit}s from there to {_place(last, names)} may already be stored, so resuming can duplicate them."
+        stored = (
+            f"Some {unit}s from that {unit} through {_place(last, names)} may already be stored, so "
+            "resuming can duplicate them."
+        )
     return (
         f"{records} acknowledged. Resume at {_place(first, names)}, the first unacknowledged {unit}. {stored}"
     )

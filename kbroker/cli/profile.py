@@ -223,9 +223,15 @@ def _use(store: Profiles, name: str) -> None:
     store.set_current(name)
     click.echo(f"the current profile is {name}")
     if os.environ.get("KBROKER_BOOTSTRAP"):
-        click.echo("warning: KBROKER_BOOTSTRAP overrides it in this shell. Unset that variable", err=True)
+        click.echo(
+            "warning: KBROKER_BOOTSTRAP overrides the current profile in this shell. Unset that variable",
+            err=True,
+        )
     if store.in_effect() != name:
-        click.echo(f"warning: {profiles.VARIABLE} overrides it in this shell. Unset that variable", err=True)
+        click.echo(
+            f"warning: {profiles.VARIABLE} overrides the current profile in this shell. Unset that variable",
+            err=True,
+        )
 
 
 @profile.command()

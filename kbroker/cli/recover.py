@@ -48,20 +48,20 @@ _OTHER_WAYS = (
 )
 _STEPS = """Remove the folder `cluster`, and nothing else, from the data directory of every other broker.
 Then start broker {broker}, followed by all other brokers. Use empty directories for those that lost their disks.
-Each partition continues from its latest log. Do not run an unclean election until all brokers have started.
+Each partition continues from its most up-to-date replica. Do not run an unclean election until all brokers have started.
 Do not start a lost broker on its old disk, because it may accept writes until it reaches a recovered broker.
 With kbroker.cluster.voter.auto.enable=false, broker {broker} stays the only voter until you add others."""
-_STEPS_OF_DRILL = """This copy is now permanently a drill. It cannot replace a cluster or write backups.
+_STEPS_OF_DRILL = """This copy is now permanently marked as a drill. It cannot replace a cluster or write backups.
 Start broker {broker}, then start the other brokers on empty directories or on copies without the folder `cluster`.
-Configure separate listeners and voters for the drill, because an empty broker joins the cluster in its options."""
+Configure separate listeners and voters for the drill, or a broker with an empty directory joins the real cluster."""
 _WITHOUT_BUCKET = (
     "Provide the bucket's credentials, and specify the brokers' last kbroker.bucket.url with --bucket. "
-    "With --force, records that were tiered after the end of this log may be lost."
+    "If you use --force instead, records that were tiered after the last entry in this metadata log may be lost."
 )
 _NEW_PREFIX = """Set kbroker.bucket.url to a new, empty prefix on every broker, or no further records are tiered.
 The former prefix has the only copy of tiered records. Do not delete anything there until `kbroker backup now` and then
 `kbroker backup verify` on the new prefix have succeeded, and no other cluster reads the former one.
-Before you delete it, restore the topics listed above, and any records of untiered topics that no replica has."""
+Before deleting that prefix, also restore the topics listed above, and any untiered records that no replica has."""
 
 
 @click.command()
@@ -143,7 +143,11 @@ def recover(
             return
         if objection:
             raise click.ClickException(f"nothing was changed: {objection}")
-        question = "turn this copy into a drill?" if drill else "recover the cluster from this directory?"
+        question = (
+            "permanently mark this copy as a drill (a recovery rehearsal)?"
+            if drill
+            else "recover the cluster from this directory?"
+        )
         confirm(f"cluster {found.state.cluster_id} in {path}", question, Question.ALWAYS, yes=yes)
         now_ms = time.time_ns() // 1_000_000
         recovery.carry_out(disk, folder, found, SystemRandom(), time_ms=now_ms, is_drill=drill)
@@ -151,7 +155,11 @@ def recover(
         if found.origin is None:
             click.echo(
                 "\nRecovered. "
-                + (_STEPS_OF_DRILL.splitlines()[0] if drill else "The broker can start alone, as before.")
+                + (
+                    _STEPS_OF_DRILL.splitlines()[0]
+                    if drill
+                    else "You can start it as a standalone broker, as before."
+                )
             )
         else:
             click.echo(f"\nRecovered. The old log is kept as {CLUSTER_FOLDER}/{recovery.KEPT_JOURNAL}.")
@@ -231,7 +239,8 @@ def _describe(found: recovery.Recovery, *, is_drill: bool) -> None:
         f"Broker {found.node_id} of cluster {printable(found.state.cluster_id)}; the voters were {brokers(found.voters)}.\n"
         f"Its log ends in term {found.term} at entry {found.index}. Topics: {len(found.state.topics)}.\n\n"
         "May be lost:\n"
-        "- Changes after that entry: topics, configs, quotas, users and ACLs. Deleted ones come back."
+        "- Changes to topics, configs, quotas, users and ACLs after that entry. Any that were "
+        "deleted after it reappear."
     )
     _list("Partitions without a replica here, unless another disk has them", found.elsewhere)
     _list(
@@ -240,8 +249,9 @@ def _describe(found: recovery.Recovery, *, is_drill: bool) -> None:
     )
     if not is_drill and found.origin is not None:
         click.echo(
-            "\nOnce this broker is running, every broker with the old log stops on contact with it, which "
-            "can stop an entire cluster.\nTo rehearse, always use --drill."
+            "\nOnce this broker is running, any broker that still has the old metadata log shuts down "
+            "when it contacts this broker. This can stop an entire cluster.\nTo rehearse, always use "
+            "--drill."
         )
 
 
@@ -250,7 +260,8 @@ def _describe_tiers(tiers: recovered.Outcome) -> None:
         risk = (
             ""
             if tiers.is_tiered
-            else " Topics that were created or tiered after the end of this log cannot be listed. To check for them, "
+            else " Topics that were created or tiered after the last entry in this metadata log cannot be "
+            "listed. To check for them, "
             "provide the bucket's credentials and pass `--bucket URL`."
         )
         click.echo(f"\nThe bucket cannot be used: {printable(tiers.problem)}.{risk}")
@@ -263,15 +274,20 @@ def _describe_tiers(tiers: recovered.Outcome) -> None:
         )
     if not tiers.is_asked:
         click.echo(
-            "- If the brokers have used another kbroker.bucket.url since then, specify it with --bucket."
+            "- If the brokers have used another kbroker.bucket.url more recently, specify that URL with --bucket."
         )
-    _list("Recovered from that point, with their topics' retention configs", tiers.taken)
     _list(
-        "Deleted since then, so their records may be missing from the bucket. Delete these topics again",
+        "Recovered from the newest restore point, along with the retention configs of these topics",
+        tiers.taken,
+    )
+    _list(
+        "These topics were deleted after the last entry in this metadata log, so their records may "
+        "be missing from the bucket. Delete these topics again",
         tiers.deleted,
     )
     _list(
-        "No longer tiered, so later offsets will be reused. To get their later records, use `kbroker "
+        "Tiering was disabled for these topics after the last entry in this metadata log, so the "
+        "offsets of their newer records will be reused. To get those records, use `kbroker "
         "backup restore`",
         tiers.switched_off,
         topics_max=None,
@@ -284,9 +300,9 @@ def _describe_tiers(tiers: recovered.Outcome) -> None:
 def _list_unsealed(unsealed: list[recovered.Unsealed]) -> None:
     if unsealed:
         click.echo(
-            "- In that point, but not sealed. Unless a surviving replica has these records, their offsets "
-            "become a\n  gap. Once the cluster is running, these commands restore copies with those "
-            "records. Add -b or --profile:"
+            "- These records were backed up, but not yet tiered. Unless a surviving replica has them, "
+            "their offsets are skipped.\n  To restore them into new topics, start the cluster and run "
+            "the commands below with -b or --profile:"
         )
     for (url, point, topic), ranges in groupby(unsealed, lambda each: (each.url, each.point, each.tp.topic)):
         for each in ranges:
@@ -309,7 +325,8 @@ def _describe_restores(outcome: recovered.Outcome, recovered_topics: Container[s
         click.echo(_topic_line(topic, count))
         click.echo(f"      {_restore_command(url, point, topic, is_copy=topic in recovered_topics)}")
     click.echo(
-        "- Untiered topics keep only the records that a surviving replica has. To get their later records, run\n"
+        "- Untiered topics keep only the records that a surviving replica has. To get newer records "
+        "from the backup, run\n"
         f"  `{_restore_command(url, point, 'TOPIC', is_copy=True)}`\n"
         "  for each topic before the restore point expires or you delete its prefix."
     )

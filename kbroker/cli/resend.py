@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 OUTCOMES = Table(
     "One row for each topic and outcome. The JSON document also has `group`, `letter_topic`, `executed`, `sent`, "
     "`left_out` and `notices`.",
-    Column("topic", "topic", "The topic of the failed jobs."),
+    Column("topic", "topic", "The topic that the failed jobs (records) came from."),
     Column(
         "outcome",
         "outcome",
@@ -30,8 +30,13 @@ OUTCOMES = Table(
         "`in-doubt`, `compacted`, `not-read`, `malformed` and `refused`.",
     ),
     Column("jobs", "jobs", "The number of jobs.", NUMBER),
-    Column("other_groups", "also read by", "In a preview, the other groups that will get these jobs.", PROSE),
-    json_field("first", "The first of these jobs, in the format that `--record` accepts."),
+    Column(
+        "other_groups",
+        "also read by",
+        "In a preview, the other groups that will also receive the resent jobs.",
+        PROSE,
+    ),
+    json_field("first", "The first job with this topic and outcome, in the format that `--record` accepts."),
     under="outcomes",
 )
 
@@ -94,9 +99,12 @@ def _originals(ctx: click.Context, param: click.Parameter, values: tuple[str, ..
 @click.option(
     "--force",
     is_flag=True,
-    help="Also send the jobs whose outcome is newer, uncommitted, in-doubt or compacted.",
+    help="Also send the jobs that the preview marks as `newer`, `uncommitted`, `in-doubt` or "
+    "`compacted`, which are skipped by default.",
 )
-@click.option("--execute", is_flag=True, help="Send the jobs. Without it, only preview them.")
+@click.option(
+    "--execute", is_flag=True, help="Send the jobs. Without this option, the command only shows a preview."
+)
 @yes_option
 @remote
 @prints(OUTCOMES)

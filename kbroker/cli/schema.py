@@ -497,7 +497,10 @@ def _quoting_no_linked_file(file: str, new: NewSchema) -> Iterator[None]:
                     parse(new.schema_type, new.text)
             except InvalidSchema as error:
                 fault = without_quotes(error, file, new.text)
-        hint = "the registry's reason is shown only if the file's path contains no symbolic link"
+        hint = (
+            "the registry's error message is hidden because the file's path contains a symbolic link. To "
+            "see the message, pass the file's real path"
+        )
         raise Failure(printable(f"Invalid schema: {fault}; {hint}")) from None
 
 

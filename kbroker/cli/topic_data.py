@@ -33,10 +33,15 @@ _SIZES = (
     Column(
         "size_bytes",
         "size",
-        "The size of one copy in bytes, counting the largest replica of each partition.",
+        "The size of one copy of the data in bytes, counting the largest replica of each partition.",
         SIZE,
     ),
-    Column("disk_bytes", "on disks", "Bytes of all replicas on the brokers that respond.", SIZE),
+    Column(
+        "disk_bytes",
+        "on disks",
+        "The total size of all replicas in bytes, excluding brokers that do not respond.",
+        SIZE,
+    ),
 )
 TOPIC_SIZES = Table(
     "One row for each topic.",

@@ -33,7 +33,7 @@ RATES = Table(
     Column(
         "bytes_per_second",
         "bytes/s",
-        "The growth of one replica per second, after compression.",
+        "The bytes written to one replica per second, after compression.",
         Format(is_right=True, on_terminal=lambda rate, _: size_text(rate)),
     ),
     Column("time_ms", "time", "The end of the measurement, in milliseconds since 1970.", forms=(PIPE, JSON)),

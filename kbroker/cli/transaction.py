@@ -262,7 +262,7 @@ async def abort(
         await _abort_in_partition(session, (topic, partition), start_offset, force=force)
     else:
         raise click.UsageError(
-            "specify either only a transactional id, or all of --topic, --partition and --start-offset"
+            "specify either a transactional id by itself, or all of --topic, --partition and --start-offset"
         )
 
 

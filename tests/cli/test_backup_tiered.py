@@ -115,7 +115,7 @@ def test_recover_needs_the_bucket_or_force(cli, backup, written, tmp_path):
     copy = shutil.copytree(written / "copy", tmp_path / "copy")
     words, before = ("recover", "--data-dir", str(copy), "--yes"), contents(copy / "cluster")
 
-    assert "with --bucket. With --force" in cli(*words, code=1).err
+    assert "with --bucket. If you use --force" in cli(*words, code=1).err
     assert "t: 1 partition" in cli(*words, "--dry-run", "--bucket", backup.url).out
     assert before == contents(copy / "cluster")
     assert "The bucket cannot be used" in cli(*words, "--force").out

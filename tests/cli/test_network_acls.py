@@ -83,5 +83,5 @@ def test_doctor_list_and_export_name_the_acls_that_a_cluster_ignores(cli, broker
     assert "127.0.0.0/8 ALL on LITERAL TOPIC t denies nothing" in found
     assert "10.0.0.0/8 ALL on LITERAL TOPIC t allows nothing yet" in found
     assert "kbroker acl remove 'User:*' --host 10.0.0.0/8" in found
-    assert "ignores ACLs for networks" in cli("acl", "list").err
+    assert "ignores ACLs whose host is a network range" in cli("acl", "list").err
     assert "ignores the ACL ALLOW User:* from 10.0.0.0/8" in cli("export").err

@@ -128,7 +128,7 @@ def test_no_further_input_is_sent_while_a_batch_is_being_retried(process, broker
 def test_with_acks_0_a_failure_names_no_line_to_resume_at(cli):
     failed = cli("produce", "t", "--acks", 0, "-K", ":", stdin=b"k:1\nmalformed\n", code=1)
 
-    assert failed.err.endswith("so no safe line to resume at is known.\n")
+    assert failed.err.endswith("so there is no way to tell which line to resume from.\n")
 
 
 def test_with_acks_0_only_a_rejected_last_batch_causes_a_warning(cli, broker):

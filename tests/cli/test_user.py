@@ -308,7 +308,7 @@ def test_client_files_need_a_connection_with_a_login(cli, tmp_path):
     (tmp_path / "password").write_text("secret")
     line = ("user", "create", "unborn", "--password-file", tmp_path / "password")
 
-    assert "has no SASL login" in cli(*line, "--client-files", tmp_path, code=1).err
+    assert "requires a SASL connection" in cli(*line, "--client-files", tmp_path, code=1).err
 
 
 def test_client_files_are_written_only_once_their_login_works(cli, user, tmp_path):

@@ -75,7 +75,11 @@ def _parser() -> Parser:
     parser.flag("--group", help="read as a member of this group, and commit offsets")
     parser.switch("--from-beginning", help="start at the earliest offset instead of the latest")
     parser.flag("--partition", type=number(0), metavar="N", help="read only this partition")
-    parser.flag("--offset", type=_offset, help="with --partition: earliest, latest or a number")
+    parser.flag(
+        "--offset",
+        type=_offset,
+        help="the offset to start from: earliest, latest or a number (requires --partition)",
+    )
     parser.flag("--max-messages", type=number(-1), default=-1, metavar="N", help="stop after N records")
     parser.flag(
         "--timeout-ms",

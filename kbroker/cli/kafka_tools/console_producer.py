@@ -70,7 +70,9 @@ def _parser() -> Parser:
         help="the compression codec (gzip if no value is given)",
     )
     parser.flag("--max-block-ms", type=number(0), metavar="MS", help="the maximum time to wait for a broker")
-    parser.flag("--input", choices=["lines", "raw"], help="raw: keep every byte of a line")
+    parser.flag(
+        "--input", choices=["lines", "raw"], help="set to raw to send the bytes of each line unchanged"
+    )
     parser.ignored(
         "--sync", "--timeout", "--batch-size", "--max-memory-bytes", "--max-partition-memory-bytes"
     )

@@ -140,14 +140,15 @@ class JsonSource:
         if has_encoder:
             raise BadLine(
                 number,
-                f"has a {part} that consume printed as hex. Omit --{part}-schema and --{part}-as to copy "
+                f"has a {part} that kbroker consume printed as hex. Omit --{part}-schema and --{part}-as to copy "
                 "its bytes",
             )
         format = "hex" if formats[-1] == "hex" and "gzip" not in formats else plain.format_among(formats[:-1])
         if format is None:
             raise BadLine(
                 number,
-                f"has a {part} that consume decoded. Pass --{part}-schema SCHEMA, or run consume with "
+                f"has a {part} that was decoded by kbroker consume. Pass --{part}-schema SCHEMA, or run "
+                "consume with "
                 f"--{part}-as hex to copy the original bytes",
             )
         try:
@@ -183,7 +184,8 @@ def why_not(text: bytes, error: Exception) -> str:
             return f"the kcat -J format has no field {unknown[1]!r}. Remove the field"
         if unknown[1] in ("key_format", "value_format"):
             return (
-                f"its {unknown[1]} field shows that consume decoded it. Pass --value-schema or --key-as to "
+                f"its {unknown[1]} field shows that the record was decoded by kbroker consume. Pass "
+                "--value-schema or --key-as to "
                 "encode it again, or run consume without --schema-registry, --key-as and --value-as to copy "
                 "the original bytes"
             )

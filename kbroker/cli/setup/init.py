@@ -129,15 +129,19 @@ def _check(layout: Layout) -> None:
     if any("*" in host for host in remote):
         raise click.UsageError("--host cannot be a wildcard, because clients connect to this name")
     if remote and not layout.secure:
-        raise click.UsageError(f"other machines can reach {remote[0]}. Add --secure")
+        raise click.UsageError(
+            f"other machines can reach {remote[0]}, so the broker needs TLS and authentication. Add --secure"
+        )
     if 0 < len(remote) < len(layout.members):
         raise click.UsageError(
-            f"each --host is one broker, and {remote[0]} could not reach a broker on localhost. Remove "
+            f"each --host defines one broker, and the broker on {remote[0]} would be unable to reach a "
+            "broker on localhost. Remove "
             "localhost"
         )
     if len(layout.members) == 2:
         raise click.UsageError(
-            "each --host is one broker, and a cluster of two cannot survive the loss of either. Specify "
+            "each --host defines one broker, and a cluster of two cannot survive the loss of either "
+            "broker. Specify "
             "one host, or three"
         )
     if len(layout.members) > 1 and any(member.peer_port > PORT_MAX for member in layout.members):

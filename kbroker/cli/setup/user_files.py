@@ -41,8 +41,8 @@ class UserFiles:
         self._folder = Path(os.path.abspath(folder))
         if administrator.sasl is None:
             raise Failure(
-                "--client-files writes the addresses of this connection, which has no SASL login. Connect "
-                "to the listener that the user will use"
+                "--client-files requires a SASL connection, because it copies this connection's addresses "
+                "into the user's files. Connect to the listener that the user will use"
             )
         for text in (login.user, str(self._folder)):
             if not text.isprintable() or text != text.strip():
