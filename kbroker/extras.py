@@ -40,6 +40,8 @@ def installing(extra: str, origin_file: str = _ORIGIN_FILE) -> str:
         command.insert(0, "HATCH_BUILD_HOOK_ENABLE_CUSTOM=true")
     wanted, origin = ",".join(sorted(extras)), json.loads(_text_of(origin_file) or "{}")
     if (vcs := origin.get("vcs_info")) is None:
+        if os.path.exists(f"{os.path.dirname(os.path.dirname(origin_file))}/pyproject.toml"):
+            command.append("-e")  # kbroker runs from its clone, and a copy would no longer follow `git pull`
         return "in kbroker's clone, run `" + shlex.join([*command, f".[{wanted}]"]) + "`"
     url = "@".join(filter(None, (origin["url"], vcs.get("requested_revision"))))
     return "run `" + shlex.join([*command, f"kbroker[{wanted}] @ {vcs['vcs']}+{url}"]) + "`"

@@ -69,7 +69,12 @@ def test_the_advice_to_install_an_extra_fits_the_environment(
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     monkeypatch.setattr(sys, "executable", "/a b/python")
 
-    assert f"in kbroker's clone, run `{build_prefix}{command} '.[bucket]'`" == installing("bucket")
+    origin = str(tmp_path / "kbroker.dist-info/direct_url.json")
+    advice = f"in kbroker's clone, run `{build_prefix}{command}"
+
+    assert f"{advice} '.[bucket]'`" == installing("bucket", origin)
+    (tmp_path / "pyproject.toml").touch()  # the package is in a clone
+    assert f"{advice} -e '.[bucket]'`" == installing("bucket", origin)
 
 
 def test_the_advice_for_a_tool_of_uv_keeps_its_extras_and_its_git_url(tmp_path, monkeypatch, build_prefix):

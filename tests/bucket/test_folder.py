@@ -67,7 +67,7 @@ def test_a_file_that_a_crash_left_unfinished_is_not_listed_and_goes_with_a_later
 def test_a_cloud_without_its_library_names_the_extra(monkeypatch):
     monkeypatch.setattr(opening, "find_spec", lambda name: None)
 
-    with pytest.raises(BucketRefused, match=r"pip install '\.\[bucket\]'"):
+    with pytest.raises(BucketRefused, match=r"pip install (-e )?'\.\[bucket\]'"):
         open_bucket(parse_bucket_url("gs://backups/prod"))
 
 

@@ -199,5 +199,5 @@ def test_traces_without_the_extra_stop_the_start_with_the_command_that_installs_
     monkeypatch.delitem(sys.modules, "kbroker.tracing.export", raising=False)
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.resources", None)
 
-    with pytest.raises(StartError, match=r"pip install '\.\[tracing\]'"), traced(collector):
+    with pytest.raises(StartError, match=r"pip install (-e )?'\.\[tracing\]'"), traced(collector):
         pass
