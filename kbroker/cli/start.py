@@ -238,18 +238,20 @@ def load(*, port: int | None, overrides: list[str], config: str | None) -> Setti
 
 
 def _check_secured_data(settings: Settings) -> None:
-    """Refuse to serve one broker's directory of a `dev --secure` cluster without ACLs."""
+    """Refuse to serve the directory of a `dev --secure` cluster, or of one of its brokers, without ACLs."""
     from kbroker.children.secured import MARKER_FILE, is_secured
     from kbroker.errors import StartError
 
-    parent, name = os.path.split(os.path.realpath(settings.log_dir))
-    if name.startswith("broker-") and not settings.authorizer_class_name and is_secured(parent):
+    folder = os.path.realpath(settings.log_dir)
+    if os.path.basename(folder).startswith("broker-"):
+        folder = os.path.dirname(folder)
+    if not settings.authorizer_class_name and is_secured(folder):
         from kbroker.client.shell import shell_line
 
-        command = shell_line(["kbroker", "dev", "--secure", "--data-dir", parent])
+        command = shell_line(["kbroker", "dev", "--secure", "--data-dir", folder])
         raise StartError(
             f"{settings.log_dir} belongs to a secured cluster. Start it with `{command}`, "
-            f"or delete {parent}/{MARKER_FILE} to serve the data without security"
+            f"or delete {folder}/{MARKER_FILE} to serve the data without security"
         )
 
 

@@ -59,9 +59,10 @@ def test_a_secured_directory_keeps_its_secrets_and_every_service_needs_a_login(
     unsecured = process("dev", *options)
     assert b"contains a secured cluster. Add `--secure`" in unsecured.communicate(timeout=LIMIT_S)[1]
     assert 1 == unsecured.returncode
-    single = process("start", "--port", "0", "--data-dir", str(secrets.parent / "broker-0"))
-    assert b"belongs to a secured cluster" in single.communicate(timeout=LIMIT_S)[1]
-    assert 1 == single.returncode
+    for folder in (secrets.parent, secrets.parent / "broker-0"):
+        single = process("start", "--port", "0", "--data-dir", str(folder))
+        assert b"belongs to a secured cluster" in single.communicate(timeout=LIMIT_S)[1]
+        assert 1 == single.returncode
 
     del environment["KBROKER_PASSWORD"]
     second = process("dev", "--secure", *options, "--no-console")
