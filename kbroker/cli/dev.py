@@ -19,6 +19,7 @@ from kbroker.children.ports import reserve_port
 from kbroker.children.secured import Secrets, conflicting_option, is_secured
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, spawn, start_command, voter_count
 from kbroker.cli import GivenPath
+from kbroker.cli.error_layout import for_stderr
 from kbroker.console.site import DEFAULT_PORT
 from kbroker.errors import StartError
 from kbroker.registry.site import DEFAULT_PORT as REGISTRY_PORT
@@ -167,6 +168,14 @@ def dev(
             write_files()  # a request may start the console or the registry before the brokers serve
         if not supervisor.run():
             raise SystemExit(1)
+
+
+def _forward(node_id: int, line: bytes) -> None:
+    """Print a line from a broker's stderr. A startup error gets the layout of errors, and log lines stay as they are."""
+    text = f"broker {node_id}: {os.fsdecode(line)}"
+    if line.startswith(b"kbroker cannot start:"):
+        text = for_stderr(text)
+    click.echo(os.fsencode(text), err=True, nl=False)
 
 
 def _free_ports(stack: ExitStack, count: int) -> list[int]:
@@ -349,7 +358,7 @@ class _Supervisor:
 
         def read_log() -> None:
             if line := log.readline():
-                return click.echo(b"broker %d: %s" % (node_id, line), err=True, nl=False)
+                return _forward(node_id, line)
             for pipe in (out, log):
                 if pipe in self._selector.get_map():
                     self._selector.unregister(pipe)

@@ -23,7 +23,7 @@ WIDTH_MAX = 100
 PROSE_INDENT, COMMAND_INDENT = "  ", "    "
 CLICK_PREFIX = "Error: "
 
-_PROGRAMS = "kbroker|kubectl|helm|docker|gcloud|aws|openssl|keytool|pip|uv|pipx|chmod|chown|sudo"
+_PROGRAMS = "kbroker|kubectl|helm|docker|gcloud|aws|openssl|keytool|pip|uv|pipx|chmod|chown|sudo|jq"
 # Backticks inside a shell's quotes belong to an argument, and do not end the command.
 _CODE = r"""`(?:'[^']*+'|"[^"]*+"|[^`'"])++`"""
 _UNBREAKABLE = re.compile(
@@ -35,9 +35,9 @@ _UNBREAKABLE = re.compile(
     """,
     re.VERBOSE,
 )
-_COMMAND = re.compile(rf"(?=`(?:{_PROGRAMS}) )({_CODE})[.,;]?")
-# A command that follows one of these words is a proposal. Elsewhere, a short command is only mentioned by name.
-_PROPOSING_WORDS = frozenset({"run", "running", "use", "try", "with", "then"})
+_CODE_SPAN = re.compile(rf"({_CODE})[.,;]?")
+# Any code after "run" is a proposal. So is a known program after one of these words, or with several arguments.
+_PROPOSING_WORDS = frozenset({"use", "try", "with", "then"})
 _NAME_WORDS_MAX = 3
 
 
@@ -90,8 +90,11 @@ def _break_line(line: str, width: int) -> Iterator[str]:
 
 def _proposed_command(word: str, previous: str) -> str:
     """Return the command without its backticks and punctuation, or an empty string if the word is not a proposal."""
-    match = _COMMAND.fullmatch(word)
+    match = _CODE_SPAN.fullmatch(word)
     if match is None:
         return ""
-    is_introduced = previous.lower() in _PROPOSING_WORDS or previous.endswith(":")
-    return match[1][1:-1] if is_introduced or len(word.split()) > _NAME_WORDS_MAX else ""
+    code, previous = match[1][1:-1], previous.lower()
+    is_proposed = (
+        previous in _PROPOSING_WORDS or previous.endswith(":") or len(code.split()) > _NAME_WORDS_MAX
+    )
+    return code if previous == "run" or (is_proposed and re.match(f"({_PROGRAMS}) ", code)) else ""

@@ -27,7 +27,8 @@ FIXES = {
     Cause.CLOSED_AFTER_HANDSHAKE: f"if the broker requires a client certificate, {_GIVE_CERTIFICATE}. {CUT_OFF}",
     # The least that must be trusted comes first: a CA's certificate means all whom it signs.
     Cause.BROKER_CERTIFICATE_UNTRUSTED: (
-        "pass the broker's certificate or its CA certificate with --ca FILE"
+        "pass the broker's certificate or its CA certificate with --ca FILE, or a client properties file "
+        "with --command-config FILE"
     ),
     Cause.BROKER_CERTIFICATE_EXPIRED: (
         "renew the certificate on the broker and in --ca, or correct this machine's clock"

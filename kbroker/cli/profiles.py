@@ -68,7 +68,7 @@ class Profiles:
             names = self.names()
             hint = (
                 did_you_mean(name, names, otherwise=", ".join(names))
-                or ". Create one with `kbroker profile create`"
+                or f". Create it with `kbroker profile create {name} -b HOST:PORT`"
             )
             raise ClientError(f"there is no profile {name}{named_by}{hint}")
         return file

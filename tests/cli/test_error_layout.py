@@ -30,6 +30,12 @@ def test_prose_wraps_and_a_proposed_command_gets_its_own_line():
     ] == lay_out(error, 30).split("\n")
 
 
+def test_any_program_can_be_proposed():
+    command = "A=b '/a b/python' -m pip install '.[registry]'"
+
+    assert f"Error: run\n    {command}" == lay_out(f"Error: run `{command}`", 80)
+
+
 def test_a_command_that_is_only_mentioned_stays_in_its_sentence():
     error = "Error: this file was not written by `kbroker export`."
 
@@ -42,7 +48,7 @@ def test_a_command_that_is_only_mentioned_stays_in_its_sentence():
         "https://example.com/a-very/long-address",
         "/srv/My Kafka Data/broker 1",
         "'a  name with spaces'",
-        "`jq -c . file`",
+        "`value.total > 100`",
         "kbroker topic alter orders --partitions 6",
     ],
 )
@@ -76,6 +82,20 @@ def test_a_proposed_command_keeps_any_argument(name):
     [
         (["topic", "list", "--profile", "missing"], 1),
         (["start", "--port", "0", "--set", "log.retention.ms=soon"], 1),
+        (
+            [
+                "dev",
+                "--brokers",
+                "1",
+                "--port",
+                "0",
+                "--no-console",
+                "--no-registry",
+                "--set",
+                "log.retention.ms=soon",
+            ],
+            1,
+        ),
         (["topic", "list", "--output", "xml"], 2),
     ],
 )
