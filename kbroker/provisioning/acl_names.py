@@ -27,7 +27,7 @@ async def unknown_names(cluster: Cluster, wanted: Definitions, new: Sequence[Acl
             if finding in warnings:
                 continue
             if len(warnings) == UNKNOWN_NAMES_MAX:
-                return [*warnings.values(), "the new ACLs contain more unknown names"]
+                return [*warnings.values(), "the new ACLs contain more unknown names than are listed here"]
             hint = did_you_mean(name, nearest(name, known))
-            warnings[finding] = f"a new {permission.name} may be mistyped, because {finding}{hint}"
+            warnings[finding] = f"a new {permission.name} ACL may contain a typo, because {finding}{hint}"
     return list(warnings.values())

@@ -203,8 +203,8 @@ class _Builder:
     def _alias(self, event: Any) -> Any:
         if event.anchor not in self._anchors:
             raise _fault(
-                "this alias does not refer to a complete anchor above it. Add the anchor, or put quotes "
-                "around the text",
+                "this alias refers to an anchor that is undefined or that contains the alias itself. "
+                "Define the anchor first, or put quotes around the text if it is not an alias",
                 event,
             )
         value, values, characters = self._anchors[event.anchor]

@@ -204,7 +204,7 @@ def _configs(value: Value, options: Mapping[str, Option]) -> dict[str, str]:
             )
         elif option is None:
             if each.raw is BLANK and name in ("delete", "compact"):
-                raise each.wrong('between { and }, a comma ends the value. Write "compact,delete" in quotes')
+                raise each.wrong('a comma inside { } starts a new entry. Write "compact,delete" in quotes')
             configs[name] = each.text(may_be_empty=True)
         elif option.type is BOOLEAN and each.text().lower() in FLAGS:
             configs[name] = str(each.flag()).lower()

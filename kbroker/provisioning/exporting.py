@@ -52,7 +52,8 @@ async def read_claimed(
             continue
         if state.unseen_topics:
             warnings.append(
-                f"the file does not include any topic that a DENY ACL hides: {state.unseen_topics}"
+                "the exported file may be incomplete, because a DENY ACL may hide topics from this user: "
+                f"{state.unseen_topics}"
             )
         entries = [each for each in getattr(state.definitions, section) if pruning.claims(claimed, each)]
         claimed = replace(claimed, sections=claimed.sections | {section}, **{section: entries})  # type: ignore[arg-type]

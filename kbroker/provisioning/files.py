@@ -161,7 +161,8 @@ class Files:
         first = {topic.name for topic in self._files[0].definitions.topics}
         added = [each for each in new if each not in first and len(each) <= WORD_CHARACTERS_MAX]
         return [
-            f"the new topic {name} appears only in a later file. Did you mean {similar[0]}?"
+            f"the new topic {name} is not in the first file, which has a topic with a similar name. Did you "
+            f"mean {similar[0]}?"
             for name in added[:NAMES_MAX]
             if (similar := [each for each in nearest(name, sorted(first)) if is_slip(name, each)])
         ]

@@ -22,11 +22,14 @@ def json_schema() -> Schema:
     """Return the schema. It has draft 7, which all editors read."""
     file = _object(
         {
-            "$schema": _text("The path of this schema, in a JSON file."),
+            "$schema": _text("The location of this JSON Schema, which editors use to validate JSON files."),
             "format": {"const": FORMAT},
             "prefixes": _one_or_more(_text("The name prefixes that this file manages, for --prune.")),
             "principals": _one_or_more(
-                _text("User:NAME or User:PREFIX*. --prune keeps the ACLs of all other principals.")
+                _text(
+                    "The principals whose ACLs this file manages, as User:NAME or User:PREFIX*. --prune "
+                    "keeps the ACLs of all other principals."
+                )
             ),
             "topics": _list("Topics, with their configs.", _topic()),
             "groups": _list("Configs of consumer, share and streams groups.", _group()),
@@ -103,9 +106,16 @@ def _quota() -> Schema:
 
 def _subject() -> Schema:
     reference = {
-        "name": _text("The full name, import path or $ref in the schema."),
+        "name": _text(
+            "The name used for the reference: an Avro full name, a Protobuf import path or a JSON Schema "
+            "$ref."
+        ),
         "subject": _text("The subject that has the referenced schema."),
-        "version": _count("Default: the schema in this file, or else the latest.", PARTITIONS_MAX),
+        "version": _count(
+            "The referenced version. Default: the schema declared in this file, or else the subject's "
+            "latest version.",
+            PARTITIONS_MAX,
+        ),
     }
     fields = {
         "subject": _text("The subject's name, such as TOPIC-value."),

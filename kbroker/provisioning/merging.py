@@ -75,7 +75,8 @@ class Merger:
         for subject in later.schemas:
             if not subject.has_source and str(subject) not in self._schemas:
                 raise WrongDefinition(
-                    f"no earlier file has {subject}. Correct the name, or add `file` or `schema`",
+                    f"{subject} has no schema text, and no preceding file defines it. Correct the name, or "
+                    "add `file` or `schema`",
                     later.places[str(subject)],
                 )
         for topic in later.topics:

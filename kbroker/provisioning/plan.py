@@ -122,9 +122,10 @@ class _Planner:
         names = (pruning.foreign_name(self._wanted, change.entry) for change in self._plan.changes)
         if self._wanted.prefixes and (foreign := list(dict.fromkeys(filter(None, names)))):
             self._plan.warnings.append(
-                "the plan changes entries outside the file's prefixes, so another file may undo the "
-                f"changes: {some_names(foreign)}. Move each entry to the file that has its prefix. ACLs can "
-                "stay here if that file lists its `principals`"
+                "the plan changes entries outside the file's prefixes, so applying another file may undo "
+                f"the changes: {some_names(foreign)}. Move each entry to the file that manages its prefix. "
+                "An ACL can stay in this file if the other file has a `principals` list that excludes the "
+                "ACL's principal"
             )
 
     def _note_hidden_entries(self) -> None:
@@ -204,8 +205,8 @@ class _Planner:
             removals = [command_for(acl, self._commands, removes=True) for acl in last]
             self._plan.warnings.append(
                 "the plan leaves a resource without ACLs, which opens it to everyone if "
-                f"allow.everyone.if.no.acl.found is ever true. To do that without {ALLOW_WIDER_ACCESS}, run "
-                f"{some_names(removals)}"
+                "allow.everyone.if.no.acl.found is ever true. To remove the last ACLs without "
+                f"{ALLOW_WIDER_ACCESS}, run {some_names(removals)}"
             )
 
     def _note_principals(self) -> None:
@@ -237,8 +238,9 @@ class _Planner:
         if guests:
             listing = self._commands.line("acl list", *(guests if len(guests) == 1 else ()))
             self._plan.warnings.append(
-                f"ACLs of {some_names(sorted(guests))} outside the file's prefixes are not in the file, but "
-                f"are kept because they may belong to another team. To see them, run `{listing}`"
+                f"ACLs of {some_names(sorted(guests))} on resources outside the file's prefixes are kept, "
+                "although the file does not list them, because they may belong to another team. To see "
+                f"them, run `{listing}`"
             )
         for principal, acls in by_principal.items():
             if len(acls) <= STAYING_ACLS_MAX:
@@ -285,7 +287,7 @@ class _Planner:
         elif fault := self._choices.password_faults.get(user.name):
             if stored is None and not self._choices.dev:
                 self._add(Change(Step.CREATE_USER, user))
-            consequence = "is not created" if stored is None else "has a password that is not compared"
+            consequence = "is not created" if stored is None else "exists, but its password was not compared"
             self._plan.warnings.append(f"{user} {consequence}: {fault}")
         elif stored is None:
             self._add(Change(Step.CREATE_USER, user))
@@ -295,8 +297,9 @@ class _Planner:
             self._set_password(user, {"mechanism": ",".join(lacking)})
         elif not logins:
             self._plan.warnings.append(
-                f"{user} has a password that is not compared, because that requires a SCRAM login. To reset "
-                "it, run `kbroker apply --reset-passwords`"
+                f"the password of {user} cannot be compared with the stored password, because the "
+                "comparison requires a SCRAM login. To set the password anyway, run "
+                "`kbroker apply --reset-passwords`"
             )
 
     def _set_password(self, user: User, values: Mapping[str, str]) -> None:
@@ -429,9 +432,9 @@ class _Planner:
             return
         if 2 * count <= replicas and not (self._choices.allow_low_min_isr or self._choices.dev):
             raise WrongDefinition(
-                f"{topic} has {MIN_ISR}={count}, below a majority of its {replicas} replicas, which can "
-                f"lose acknowledged records. Pass --skip-config {MIN_ISR} to use a majority, or "
-                "--allow-low-min-isr",
+                f"{topic} has {MIN_ISR}={count}, below a majority of its {replicas} replicas, so "
+                f"acknowledged records could be lost. Pass --skip-config {MIN_ISR} to use a majority, or "
+                "--allow-low-min-isr to accept the risk",
                 str(topic),
             )
         if count > replicas:

@@ -231,7 +231,7 @@ class Provisioner:
             plan.uncompared.append(f"topics in the file cannot be compared, since {why}")
         if labels := [label_of(each.entry) for each, _ in denied if (each.step, each.name) not in unseen]:
             plan.warnings.append(
-                "the brokers have not validated the changes that this user is not allowed to make: "
+                "some changes could not be validated, because this user is not allowed to make them: "
                 f"{some_names(list(dict.fromkeys(labels)))}"
             )
 
@@ -305,7 +305,7 @@ class Provisioner:
         lines = {}
         for name, some in places.items():
             if not all(place in ends for place in some):
-                lines[name] = f"topic {name}: the records that are deleted with it cannot be counted"
+                lines[name] = f"topic {name}: an unknown number of records will be deleted with it"
             elif count := sum(ends[place] - starts[place] for place in some):
                 lines[name] = f"topic {name}: about {counted(count, 'record')} will be deleted with it"
         return lines

@@ -87,8 +87,9 @@ def unlisted_topics(wanted: Definitions, state: State, plan: Plan) -> list[Chang
             )
         elif why_unknown and takes_dead_letters(topic.configs):
             plan.uncompared.append(
-                f"the {topic} is not in the file, but is kept because it accepts dead letters and the "
-                f"configs of some groups cannot be read: {why_unknown}"
+                f"the {topic} is not in the file, but is kept because a group may use it as a dead-letter "
+                "topic. This cannot be checked, because the configs of some groups cannot be read: "
+                f"{why_unknown}"
             )
         else:
             deleted.append(

@@ -72,7 +72,9 @@ class Subjects:
                 await self._about(subject, self._check_text(subject))
                 if change.before:
                     plan.warnings.append(
-                        f"the compatibility of {subject} is checked only after its level or its references have changed"
+                        f"the compatibility of {subject} cannot be checked in advance, because the plan "
+                        "also changes its compatibility level or a schema that it refers to. The registry "
+                        "checks it when the plan is applied"
                     )
 
     async def apply(self, step: Step, changes: Sequence[Change]) -> None:
@@ -184,8 +186,8 @@ class Subjects:
         self._parsed_characters += characters
         if self._parsed_characters > PARSED_CHARACTERS_MAX:
             raise WrongDefinition(
-                f"the new schemas up to {subject} have more than {PARSED_CHARACTERS_MAX:,} characters, "
-                "including the schemas that each refers to. Add them in several runs",
+                f"the new schemas and their references have more than {PARSED_CHARACTERS_MAX:,} characters "
+                f"in total (the limit was reached at {subject}). Add the schemas in several runs",
                 str(subject),
             )
 

@@ -246,7 +246,9 @@ class Logins:
             ):
                 yield await cluster.any()
         except TimeoutError:
-            raise Refusal(Code.TIMED_OUT, "No broker checked the login in time. Try again") from None
+            raise Refusal(
+                Code.TIMED_OUT, "Timed out waiting for a broker to verify the login. Try again"
+            ) from None
         except (KafkaError, ClientError) as error:
             if isinstance(error, LoginRefused) and error.cause in (
                 Cause.PASSWORD_REFUSED,

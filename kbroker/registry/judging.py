@@ -30,7 +30,11 @@ def misused_reserved_fields(new: Schema, case: Case) -> list[str]:
     reserved = _reserved(case.source.content)
     freed = _reserved(case.versions[0][0].content) - reserved if case.versions else set()
     return [
-        *(f"the field {name!r} was reserved. Keep it in the property {_RESERVED}" for name in sorted(freed)),
+        *(
+            f"the field {name!r} was reserved in the previous version. Keep it listed in the property "
+            f"{_RESERVED}"
+            for name in sorted(freed)
+        ),
         *(
             f"the field {name!r} is reserved by the property {_RESERVED}"
             for name in sorted(reserved & new.field_names())

@@ -14,14 +14,24 @@ HELP = {
     "subjects": "Number of subjects, including soft-deleted subjects.",
     "schemas": "Number of ids that resolve to a schema.",
     "ambiguous_ids": "Number of ids that refer to more than one schema.",
-    "id_floor_needed": "1 if no new ids are assigned until an operator sets an id floor.",
-    "topic_faults": "Number of topic settings that risk losing schemas.",
-    "topic_losses_total": "Number of times that the topic lost records.",
+    "id_floor_needed": (
+        "1 if the registry has stopped assigning schema ids because its topic lost records. It resumes "
+        "when an operator sets an id floor (a lower bound for new ids)."
+    ),
+    "topic_faults": "Number of settings of the registry's topic that could cause schemas to be lost.",
+    "topic_losses_total": "Number of times that the registry's topic lost records.",
     "brokers_failing": "1 if the last request to the brokers failed.",
     "responses_total": "HTTP responses.",
-    "appends_lost_total": "Appends that lost a race with another writer.",
-    "foreign_batches_total": "Batches written by another kind of registry.",
-    "misplaced_batches_total": "Batches that were ignored and repaired.",
+    "appends_lost_total": (
+        "Number of writes to the registry's topic that had no effect because another writer wrote first."
+    ),
+    "foreign_batches_total": (
+        "Number of record batches written to the registry's topic by a schema registry other than kbroker's."
+    ),
+    "misplaced_batches_total": (
+        "Number of record batches in the registry's topic that were ignored because they were not stored "
+        "at the offset that their writer expected."
+    ),
 }
 BY_STATUS = "responses_total"  # the only metric with a label
 

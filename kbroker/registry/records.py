@@ -106,7 +106,7 @@ def decode_version(key: Key, data: bytes) -> Version:
     except _FAULTS as error:
         raise Unreadable(f"its value is not a schema: {error}") from None
     if not 0 <= value.id <= NUMBER_MAX:
-        raise Unreadable(f"its id {value.id} does not fit into a record")
+        raise Unreadable(f"its id {value.id} is outside the valid range of schema ids")
     return Version(
         key.subject or "", key.version, value.id, guid, content, bool(value.deleted), tuple(others)
     )

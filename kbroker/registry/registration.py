@@ -166,7 +166,7 @@ def register(
         schema_id, content = known[0] if known else (_next_id(state) + len(skips) * IDS_SKIPPED, content)
     number = submission.number or following
     if max(schema_id, number) > NUMBER_MAX:
-        raise Refusal(Code.NOT_PERMITTED, f"No id or version above {NUMBER_MAX} fits into a record")
+        raise Refusal(Code.NOT_PERMITTED, f"A schema id or version cannot exceed {NUMBER_MAX}")
     guids = (each.guid for each in state.with_id(schema_id) if each.content == content)  # an id has one GUID
     version = Version(subject, number, schema_id, next(guids, None) or content.guid(), content)
     noted = [records.of_document(records.HISTORY, {"history": skips[-1]})] if skips else []

@@ -57,7 +57,7 @@ async def serving(
 
     ClientError or KafkaError says why the registry cannot start.
     """
-    settings.changes.require_writable("the registry, which writes to its topic, cannot start")
+    settings.changes.require_writable("the registry cannot start (it needs to write to its topic)")
     try:
         require_libraries()
         write_line = writer_of(site.audit_log or ("stderr" if site.is_shared else "off"), "--audit-log")

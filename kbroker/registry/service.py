@@ -133,8 +133,8 @@ class Registry:
             if time.monotonic() > deadline:
                 raise Refusal(
                     Code.TIMED_OUT,
-                    f"The comparisons took more than {COMPARING_SECONDS_MAX:g} s. Try again, delete old "
-                    "versions, or choose a level that is not transitive",
+                    f"The compatibility check took more than {COMPARING_SECONDS_MAX:g} s. Try again, delete "
+                    "old versions, or choose a level that is not transitive",
                 )
 
         def compare_all() -> list[str]:

@@ -189,7 +189,7 @@ class Store:
                 topic=self.topic.name,
                 offsets=f"{replay.start}..{replay.offset}",
                 was=f"{former.start}..{former.offset}",
-                action="this instance keeps its schemas and writes them back",
+                action="this instance still has the schemas in memory, and writes them back to the topic",
             )
         else:
             self._log_state("topic loaded")
@@ -202,7 +202,8 @@ class Store:
             logger.error(
                 "no new id is given out",
                 topic=topic,
-                reason="the topic has lost records with unknown ids",
+                reason="the topic has lost records, so the registry cannot tell which schema ids are already "
+                "in use",
                 highest_known=state.highest_id,
                 fix=FLOOR_COMMAND,
             )

@@ -46,8 +46,15 @@ def faults_of(
     if configs.get(UNCLEAN) == "true":
         faults.append(fault("an unclean election may lose schemas", UNCLEAN))
     if configs.get(LAG) == "0":
-        faults.append(fault("compaction may run before a repair", LAG))
+        faults.append(
+            fault(
+                "compaction may delete a valid schema before the registry has repaired a conflicting write",
+                LAG,
+            )
+        )
     if replicas < REPLICAS <= brokers:
         fix = f"kbroker topic alter {topic} --replication-factor {REPLICAS}"
-        faults.append(Fault("the schemas have fewer replicas than the cluster allows", fix))
+        faults.append(
+            Fault("the registry's topic has fewer replicas than recommended for a cluster of this size", fix)
+        )
     return faults

@@ -67,7 +67,7 @@ def _members(content: str) -> str:
     parts, before = [], ""
     for member in _MEMBER.findall(content):
         if member in ("[", "&&") or member.startswith(r"\P"):
-            raise re.error("a class inside a character class is not supported")
+            raise re.error("a nested character class is not supported")
         if member.startswith(r"\p{"):
             parts.append(_posix(member))
         elif member == "-" and re.match(r"\\[dDsSwWp]", before):  # no range begins at a class

@@ -109,7 +109,10 @@ def _compile(source: str, replacement: str, case: str) -> _Rule:
         if name:
             return f"\\g<{name}>"
         if not digits:
-            raise re.error("a $ in the replacement names no group: write \\$ for the sign")
+            raise re.error(
+                "a $ in the replacement must be followed by a group number or name. Write \\$ for a "
+                "literal dollar sign"
+            )
         # as many digits as name a group; Kafka takes a reference to no group for plain text
         size = max(size for size in range(len(digits) + 1) if int(digits[:size] or 0) <= pattern.groups)
         return f"\\g<{digits[:size]}>{digits[size:]}" if size else found[0]

@@ -104,11 +104,11 @@ class ChainCheck:
         # Python 3.13 is the first to have a public method for it.
         verified = connection._sslobj.get_verified_chain()  # type: ignore[union-attr]
         if not verified:
-            raise _refusal("the resumed session was not accepted before")
+            raise _refusal("the certificate of a resumed TLS session cannot be checked for revocation")
         try:
             chain = [names_of(der_of(each.public_bytes())) for each in verified]
         except ValueError:
-            raise _refusal("a certificate of the chain is not in DER") from None
+            raise _refusal("a certificate in the chain is not valid DER") from None
         for names in self._with_higher_cas(chain):
             if self._is_revoked(names):
                 raise _refusal(f"certificate revoked: {names.subject:.200}")

@@ -7,7 +7,8 @@ import ssl
 _CRL_CURES = (
     (
         (3,),
-        "ssl.truststore.* contains a revocation list, so it needs a list from every CA that issues certificates",
+        "ssl.truststore.* contains a revocation list, so it needs a revocation list from every CA that "
+        "issues certificates",
     ),
     ((8, 11, 12), "put a current revocation list into ssl.truststore.*"),
 )

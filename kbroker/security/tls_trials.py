@@ -78,7 +78,8 @@ class KeystoreTrials:
         except ssl.SSLError as error:
             return (
                 f"would be refused by clients ({_why(error)}). Use a certificate with "
-                "extendedKeyUsage=serverAuth, a valid chain, and a key that fits ssl.cipher.suites"
+                "extendedKeyUsage=serverAuth, a valid chain, and a key type that is compatible with "
+                "ssl.cipher.suites"
             )
         return None
 
@@ -89,7 +90,7 @@ class KeystoreTrials:
         except (ssl.SSLError, ValueError):
             return (
                 f"is not valid for {host}, which clients connect to. Add that name to subjectAltName, or "
-                "restart the broker"
+                "restart the broker to use the certificate anyway"
             )
         return None
 

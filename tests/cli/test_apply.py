@@ -194,7 +194,7 @@ def test_a_changed_password_is_found_by_a_login_and_set(applied, cli, sasl_addre
     applied(FILE)
     monkeypatch.setenv("WEB_PASSWORD", "second secret")
 
-    assert "not compared" in applied(FILE, user=None).err
+    assert "cannot be compared with the stored password" in applied(FILE, user=None).err
     assert ["alter user shop.web"] == actions(applied(FILE))
 
     monkeypatch.setenv("KBROKER_PASSWORD", "second secret")
@@ -300,7 +300,7 @@ def test_the_check_of_a_schema_quotes_no_file_that_a_link_in_a_work_tree_leads_t
 def test_new_schemas_that_share_too_much_text_are_refused(applied, monkeypatch):
     monkeypatch.setattr(subjects, "PARSED_CHARACTERS_MAX", 60)
 
-    assert "Add them in several runs" in applied(FILE, code=1).err
+    assert "Add the schemas in several runs" in applied(FILE, code=1).err
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 143), (signal.SIGINT, 130)])
@@ -518,8 +518,8 @@ def test_a_topic_for_dead_letters_stays_if_the_groups_cannot_be_read(applied, br
 
     assert ["delete topic dlq.shop.plain"] == actions(done)
     assert (
-        "dlq.shop.jobs is not in the file, but is kept because it accepts dead letters and the configs of some groups"
-        in done.err
+        "dlq.shop.jobs is not in the file, but is kept because a group may use it as a dead-letter topic. "
+        "This cannot be checked, because the configs of some groups" in done.err
     )
 
 
@@ -593,8 +593,12 @@ acls:
 """
     user, topic = applied(file, "--check", "-o", "json", code=1).json["warnings"]
 
-    assert re.fullmatch(r"a new DENY may be mistyped, .*'shop.biling'.*did you mean shop.billing\?", user)
-    assert re.fullmatch(r"a new DENY may be mistyped, .*'shop.ordrs'.*did you mean shop.orders\?", topic)
+    assert re.fullmatch(
+        r"a new DENY ACL may contain a typo, .*'shop.biling'.*did you mean shop.billing\?", user
+    )
+    assert re.fullmatch(
+        r"a new DENY ACL may contain a typo, .*'shop.ordrs'.*did you mean shop.orders\?", topic
+    )
 
 
 def test_thousands_of_unknown_names_give_few_warnings_and_a_denial_comes_first(applied):
@@ -603,7 +607,10 @@ def test_thousands_of_unknown_names_give_few_warnings_and_a_denial_comes_first(a
 
     warnings = applied(json.dumps({"acls": acls}), "--check", "-o", "json", code=1).json["warnings"]
 
-    assert (21, "the new ACLs contain more unknown names") == (len(warnings), warnings[-1])
+    assert (21, "the new ACLs contain more unknown names than are listed here") == (
+        len(warnings),
+        warnings[-1],
+    )
     assert warnings[0].endswith("no other ACL refers to the user 'cn=4999': did you mean CN=4999?")
 
 
@@ -664,7 +671,7 @@ def test_a_login_that_only_reads_sees_a_match_and_drift(applied, cli, shop):
 
     assert actions(applied(other, "--check", "--prune", code=1)) == actions(done)
     assert (
-        "not validated the changes that this user is not allowed to make: group shop.jobs, topic shop.new"
+        "not be validated, because this user is not allowed to make them: group shop.jobs, topic shop.new"
         in done.err
     )
 
@@ -786,5 +793,6 @@ def test_a_new_topic_of_a_later_file_gets_the_similar_name_of_the_first(cli, tmp
     said = cli("apply", base, later, "--dry-run").err.splitlines()
 
     assert [
-        "warning: the new topic typo.ordres appears only in a later file. Did you mean typo.orders?"
+        "warning: the new topic typo.ordres is not in the first file, which has a topic with a similar name. "
+        "Did you mean typo.orders?"
     ] == said[:-1]

@@ -115,7 +115,7 @@ acls:
         ("partitions: 3", "partitions: ${PARTITIONS}", 6, "variables are not expanded"),
         ("partitions: 3", "partitions: {{ count }}", 6, "render it first"),
         ("partitions: 3", "partitions: !ENV COUNT", 6, "tags are not supported"),
-        ("partitions: 3", "partitions: *count", 6, "does not refer to a complete anchor"),
+        ("partitions: 3", "partitions: *count", 6, "is undefined or that contains the alias itself"),
         ("partitions: 3", "partitions: 3\x07", 6, "character '\\x07'"),
         ("retention.ms: 7d", "retention.ms: 0700", 8, "octal"),
         ("retention.ms: 7d", "- retention.ms=7d", 7, "NAME: VALUE"),
@@ -190,7 +190,7 @@ def test_aliases_that_multiply_and_deep_nesting_are_refused():
     levels = "".join(f"x-{n + 1}: &a{n + 1} [{f'*a{n}, ' * 10}]\n" for n in range(30))
 
     assert "aliases expand to more than" in refusal(f"x-0: &a0 [x]\n{levels}")
-    assert "does not refer to a complete anchor" in refusal("topics: &a [*a]")
+    assert "is undefined or that contains the alias itself" in refusal("topics: &a [*a]")
     assert "levels deep" in refusal("topics: " + "[" * 100)
 
 

@@ -83,7 +83,11 @@ def test_a_later_entry_of_a_schema_replaces_the_fields_that_it_has(merged, field
         ("prefixes: [shop., pay.]", BASE, "prod/k.yaml: line 1: it has the prefixes"),
         ("prefixes: [pay.]", "topics: []", "prod/k.yaml: line 1: it has the prefixes"),
         ("topics: [{name: shop_a}]", BASE, "prod/k.yaml: line 1: topic shop_a collides"),
-        ("schemas: [{subject: t, type: avro}]", BASE, "prod/k.yaml: line 1: no earlier file has schema t"),
+        (
+            "schemas: [{subject: t, type: avro}]",
+            BASE,
+            "prod/k.yaml: line 1: schema t has no schema text, and no preceding file defines it",
+        ),
         ("schemas: [{subject: s, file: no}]", BASE, "prod/k.yaml: line 1: schema s: "),
         (
             "schemas: [{subject: s, type: avro}]",

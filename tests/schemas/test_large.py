@@ -11,7 +11,7 @@ from kbroker.schemas import SchemaTooLarge, incompatibilities, parse
 def test_short_names_in_a_long_namespace_count_with_their_full_length():
     aliases = [f"a{number}" for number in range(25_000)]
 
-    with pytest.raises(SchemaTooLarge, match="with their namespaces"):
+    with pytest.raises(SchemaTooLarge, match="fully qualified names"):
         parse("AVRO", json.dumps({"type": "fixed", "name": "n" * 990 + ".F", "size": 1, "aliases": aliases}))
 
 

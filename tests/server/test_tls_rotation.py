@@ -135,7 +135,7 @@ def test_an_unusable_store_leaves_the_former_one(secret, connect, caplog, issued
             ALICE,
             AUTHORITY.pem() + STRANGER.pem() + STRANGER.revocation_list({}, now=NOW),
             "certificate CRL",
-            "a list from every CA",
+            "a revocation list from every CA",
         ),
     ],
     ids=["expired", "not yet valid", "wrong authority", "removed", "revoked", "no revocation list"],

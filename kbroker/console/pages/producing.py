@@ -156,6 +156,6 @@ def _tombstone_effect(key: bytes | None, partition: int, count: int) -> str:
     if not others:
         return effect
     return (
-        f"{effect} Some producers put this key into partition {' or '.join(map(str, others))}. Check the "
-        "key's history."
+        f"{effect} Some producers put this key into partition {' or '.join(map(str, others))} instead, "
+        "where this tombstone has no effect. Check the key's history to see which partitions contain it."
     )

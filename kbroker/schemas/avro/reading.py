@@ -118,7 +118,8 @@ class Reader:
         self._name_characters += len(label)
         if self._name_characters > NAMES_CHARACTERS_MAX:
             raise SchemaTooLarge(
-                f"with their namespaces, the schema's names have more than {NAMES_CHARACTERS_MAX:,} characters"
+                f"the schema's fully qualified names have more than {NAMES_CHARACTERS_MAX:,} characters in "
+                "total"
             )
         return label
 

@@ -99,7 +99,7 @@ def _names(reader: Type, writer: Type, path: str) -> Iterator[Incompatibility]:
 
 def _values(reader: Type, writer: Type, path: str) -> Iterator[Incompatibility]:
     if reader.size != writer.size:
-        reason = f"the reader's fixed has {reader.size} bytes, but the writer's has {writer.size}"
+        reason = f"the reader's fixed type has {reader.size} bytes, but the writer's has {writer.size}"
         yield Incompatibility("FIXED_SIZE_MISMATCH", path, reason)
     missing = [symbol for symbol in writer.symbols if symbol not in reader.symbols]
     if missing and reader.default_symbol is None:

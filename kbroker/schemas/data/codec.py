@@ -19,7 +19,7 @@ VALUES_MIN, VALUES_PER_BYTE, VALUES_MAX = 10_000, 32, 300_000
 JSON_CHARACTERS_MAX = 8 << 20
 SHOWN_CHARACTERS_MAX = 60  # of a value in a message
 TOO_DEEP = "it is nested too deeply"
-TOO_MANY_VALUES = "it has more values than the decoder allows for its size"
+TOO_MANY_VALUES = "it expands to more values than the decoder allows for data of this size"
 
 FLOAT, DOUBLE = struct.Struct("<f"), struct.Struct("<d")
 NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}

@@ -193,7 +193,7 @@ class _Inclusion:
             place = below(path, "/additionalProperties")
             reasons = self._reasons(reader.additional, written, place)
             if reasons and reader.additional and not reader.additional.kinds:
-                reason = "the writer allows properties that it does not list, and the reader does not"
+                reason = "the writer allows additional properties, but the reader does not"
                 reasons = [Incompatibility("ADDITIONAL_PROPERTIES_REMOVED", place, reason)]
             yield from reasons
 
@@ -239,7 +239,10 @@ class _Inclusion:
             given = [name, *(other for each in writer.plain for other in each.dependent_names.get(name, ()))]
             self._steps.take(len(needed) + len(given))
             if writer.property(name).kinds and (missing := sorted(set(needed).difference(given) - required)):
-                reason = f"only the reader requires {shown(missing)} together with this property"
+                reason = (
+                    f"the reader requires {shown(missing)} whenever this property is present, but the "
+                    "writer does not"
+                )
                 yield Incompatibility(
                     "DEPENDENCY_ARRAY_EXTENDED", below(path, f"/dependencies/{name}"), reason
                 )

@@ -113,7 +113,11 @@ class _Graph:
             graphlib.TopologicalSorter(uses).prepare()
         except graphlib.CycleError:
             raise InvalidSchema(
-                fault := "a $ref leads back to itself without a property or an item in between", fault
+                fault := (
+                    "a $ref leads back to itself. Recursion is allowed only inside an object property or "
+                    "an array item"
+                ),
+                fault,
             ) from None
         closings = [
             (node, self._closing(node, properties, items)) for node, properties, items in self.unevaluated

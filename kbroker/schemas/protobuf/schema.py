@@ -159,7 +159,8 @@ class ProtobufSchema(Schema):
         self.text = printed(self._files[-1], self._pool, normalize=False)
         if len(self.text) > TEXT_CHARACTERS_MAX:
             raise SchemaTooLarge(
-                f"with full type names the schema has more than {TEXT_CHARACTERS_MAX:,} characters"
+                "after its type names are fully qualified, the schema has more than "
+                f"{TEXT_CHARACTERS_MAX:,} characters"
             )
 
 

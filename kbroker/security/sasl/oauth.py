@@ -125,7 +125,7 @@ class OAuthServer:
         begins, ends = claims.get("nbf") or 0, claims.get("exp", -1)
         if not all(type(each) in (int, float) and 0 <= each < TIME_MAX for each in (begins, ends)):
             return _invalid(
-                "the token has no valid exp or nbf",
+                "the token has no valid exp or nbf claim",
                 "issue tokens with an expiration time, in seconds since 1970",
             )
         now, skew = self._wall_ms() / 1000, self._options.clock_skew_seconds
