@@ -30,8 +30,8 @@ _ADDRESSES_ATTRIBUTE = "kbroker_addresses_by_variable"
 _SUMMARY_KEY = "kbroker_summary"
 # The headings in pytest's summary.
 _LEFT_BEHIND = f"created on the cluster in {BOOTSTRAP_VARIABLE}, and left there"
-_KEPT = "kept by reset(), because this run has not created them"
-_OTHER_ADDRESS = "passed with kafka_cluster, while kbroker_env named kafka_broker"
+_KEPT = "kept by reset(), because this test run did not create them"
+_OTHER_ADDRESS = "tests that passed using kafka_cluster, although kbroker_env points to kafka_broker"
 _EMPTY_RESTART = "restarted a broker without its data"
 _SUMMARY_PLUGIN = "kbroker-left-behind"
 CHAOS_MARKER = "kafka_chaos"
@@ -288,7 +288,8 @@ class _Summary:
             self._lines += [
                 (
                     _KEPT,
-                    f"topic {name}: tests may have read earlier records. Delete it before a run, unless others use it",
+                    f"topic {name}: tests may have read records written before this test run. If nobody "
+                    "else uses the topic, delete it before the next run",
                 )
                 for name in external.kept_by_reset()
             ]

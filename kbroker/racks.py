@@ -95,7 +95,7 @@ def _of_voters(
         f"{len(voters) - len(others)} of {len(voters)} voters"
     )
     fix = (
-        "run brokers in three racks. The controller then reassigns a voter, unless "
+        "run brokers in three racks. The controller then spreads the voters across the racks, unless "
         "kbroker.cluster.voter.auto.enable=false"
     )
     return Risk(rack, Cause.VOTERS, 0, reason, fix)
@@ -130,7 +130,7 @@ _WORDS = {
         "`kbroker cluster balance`",
     ),
     Cause.FEW_REPLICAS: (
-        "they need all their replicas",
+        "they need all their replicas to be in sync",
         "leave min.insync.replicas unset, and run `kbroker topic alter NAME --replication-factor 3`",
     ),
     Cause.ABSENT: (

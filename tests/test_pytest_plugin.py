@@ -382,7 +382,7 @@ def test_redirects(kafka_cluster, monkeypatch):
 def test_the_summary_names_a_test_of_a_cluster_whose_variable_names_the_single_broker(tmp_path):
     out = run(tmp_path, WITH_A_CLUSTER, "--kbroker-env=ONE", plugins=ALONE)
 
-    summary = out.partition("while kbroker_env named kafka_broker")[2]
+    summary = out.partition("although kbroker_env points to kafka_broker")[2]
     assert (True, False, True) == (
         "test_forgets" in summary,
         "test_redirects" in summary,

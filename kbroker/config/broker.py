@@ -112,7 +112,7 @@ class BrokerOptions:
     kbroker_cluster_voters: tuple[str, ...] = option(
         "kbroker.cluster.voters", LIST, (),
         doc="Initial voters of a new cluster, as the ID@HOST:PORT of each voter's inter-broker listener. "
-        "Once the cluster exists, these addresses serve as seeds.",
+        "Once the cluster exists, these addresses are used only to find it, like those in kbroker.cluster.seed.",
     )  # fmt: skip
     kbroker_cluster_seed: tuple[str, ...] = option(
         "kbroker.cluster.seed", LIST, (),
@@ -126,9 +126,10 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_cluster_voter_count: int | None = option(
         "kbroker.cluster.voter.count", INT, None, at_least=1, at_most=VOTERS_MAX, dynamic=CLUSTER_WIDE,
-        doc="Number of voters. With kbroker.cluster.seed, the brokers whose node.id is below this number "
-        "form the new cluster. Changing it cluster-wide at run time resizes the quorum. Default: the "
-        "initial number of voters, or 3 if that was 1.",
+        doc="Number of voters in the controller quorum. With kbroker.cluster.seed, the brokers whose node.id "
+        "is below this number "
+        "form the new cluster. Changing this option cluster-wide at run time resizes the quorum. Defaults "
+        "to the initial number of voters, or to 3 if the cluster started with one voter.",
     )  # fmt: skip
     kbroker_cluster_founding_brokers: int = option(
         "kbroker.cluster.founding.brokers", INT, 0, at_least=0, at_most=1000,
@@ -167,7 +168,8 @@ class BrokerOptions:
     )  # fmt: skip
     broker_session_timeout_ms: int = option(
         "broker.session.timeout.ms", INT, 3000,
-        doc="The controller fences a broker that sends no heartbeat for this long. A broker whose process "
+        doc="Maximum time that the controller waits for a broker's heartbeat before it fences the broker. A "
+        "broker whose process "
         "has exited is fenced immediately.",
     )  # fmt: skip
     kbroker_demotion_enable: bool = option(
@@ -293,18 +295,20 @@ class BrokerOptions:
     )  # fmt: skip
     replica_lag_time_max_ms: int = option(
         "replica.lag.time.max.ms", LONG, 30_000,
-        doc="A follower that lags behind its leader for this long is removed from the in-sync replicas, "
+        doc="Maximum time that a follower can lag behind its leader. After this time, the follower is removed "
+        "from the in-sync replicas, "
         "provided that enough in-sync replicas remain.",
     )  # fmt: skip
     kbroker_replica_slow_ms: int = option(
         "kbroker.replica.slow.ms", LONG, 500, at_least=100, dynamic=CLUSTER_WIDE,
-        doc="A follower is removed from the in-sync replicas early if, for this long, it is missing "
-        "records that a majority of replicas have flushed.",
+        doc="Maximum time that a follower can be missing records that a majority of replicas have already "
+        "flushed. After this time, the follower is removed from the in-sync replicas, even if "
+        "replica.lag.time.max.ms has not passed.",
     )  # fmt: skip
     kbroker_repair_bytes_per_second: int = option(
         "kbroker.repair.bytes.per.second", LONG, 50 * 1024 * 1024, at_least=1024, dynamic=CLUSTER_WIDE,
-        doc="Rate at which a broker checks and sends logs to repair damaged replicas. A repair that blocks producers "
-        "is not throttled.",
+        doc="Maximum rate, in bytes per second, at which a broker verifies and sends log data to repair "
+        "damaged replicas. The limit does not apply if producers have to wait for the repair.",
     )  # fmt: skip
     cordoned_log_dirs: tuple[str, ...] = option(
         "cordoned.log.dirs", LIST, (), dynamic=PER_BROKER,
@@ -313,18 +317,20 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_move_bytes_per_second: int = option(
         "kbroker.move.bytes.per.second", LONG, 20 * 1024 * 1024, at_least=1024, dynamic=CLUSTER_WIDE,
-        doc="Rate at which a broker sends existing records when replicas move for balancing, broker removal or a "
-        "rebuild. New writes are not throttled.",
+        doc="Maximum rate, in bytes per second, at which a broker sends existing records when replicas are "
+        "moved to balance the cluster, remove a broker or replace a failed broker. New writes are not "
+        "throttled.",
     )  # fmt: skip
     kbroker_move_disk_percent_max: int = option(
         "kbroker.move.disk.percent.max", INT, 80, at_least=1, at_most=100, dynamic=CLUSTER_WIDE,
-        doc="Maximum disk usage, in percent, up to which balancing, broker removal or a rebuild may fill a "
-        "disk. Does not apply to a broker that deletes records to free space "
+        doc="Maximum percentage to which a disk is filled when replicas are moved to balance the cluster, "
+        "remove a broker or replace a failed broker. Does not apply to a broker that deletes records to "
+        "free space "
         "(kbroker.retention.disk.percent).",
     )  # fmt: skip
     kbroker_rebuild_after_ms: int = option(
         "kbroker.rebuild.after.ms", LONG, 15 * MINUTE_MS, at_least=10_000, also=-1, dynamic=CLUSTER_WIDE,
-        doc="The replicas of a broker that has been down for this long are rebuilt on other brokers. Set "
+        doc="How long a broker can be down before its replicas are rebuilt on other brokers. Set "
         "to -1 to disable rebuilds.",
     )  # fmt: skip
     kbroker_balance_excluded_topics: tuple[str, ...] = option(
@@ -544,11 +550,13 @@ class BrokerOptions:
     # Log: maintenance
     kbroker_scrub_bytes_per_second: int = option(
         "kbroker.scrub.bytes.per.second", LONG, 512 << 10, at_least=0, dynamic=CLUSTER_WIDE,
-        doc="Rate at which segments are read and checked for damage. 0 turns the scrubber off.",
+        doc="Rate at which the scrubber, a background task, reads segments to check them for corruption. Set "
+        "to 0 to disable the scrubber.",
     )  # fmt: skip
     kbroker_scrub_interval_ms: int = option(
         "kbroker.scrub.interval.ms", LONG, 600_000, at_least=100, dynamic=CLUSTER_WIDE,
-        doc="Minimum time from the start of one scrubber pass to the start of the next.",
+        doc="Minimum interval between background scans of all logs for corruption, measured from the start of "
+        "each scan.",
     )  # fmt: skip
     log_retention_check_interval_ms: int = option(
         "log.retention.check.interval.ms", LONG, 5 * MINUTE_MS, at_least=1,
@@ -625,7 +633,8 @@ class BrokerOptions:
     )  # fmt: skip
     group_consumer_session_timeout_ms: int = option(
         "group.consumer.session.timeout.ms", INT, 45_000, at_least=1,
-        doc="A member of a consumer group that sends no heartbeat for this long is removed from the group.",
+        doc="Maximum time that a consumer group member can go without sending a heartbeat before it is "
+        "removed from the group.",
     )  # fmt: skip
     group_consumer_min_session_timeout_ms: int = option(
         "group.consumer.min.session.timeout.ms", INT, 45_000, at_least=1,
@@ -679,7 +688,8 @@ class BrokerOptions:
     )  # fmt: skip
     group_streams_session_timeout_ms: int = option(
         "group.streams.session.timeout.ms", INT, 45_000, at_least=1,
-        doc="A member of a streams group that sends no heartbeat for this long is removed from the group.",
+        doc="Maximum time that a streams group member can go without sending a heartbeat before it is removed "
+        "from the group.",
     )  # fmt: skip
     group_streams_min_session_timeout_ms: int = option(
         "group.streams.min.session.timeout.ms", INT, 45_000, at_least=1,
@@ -821,7 +831,8 @@ class BrokerOptions:
     # Share groups
     group_share_session_timeout_ms: int = option(
         "group.share.session.timeout.ms", INT, 45_000, at_least=1,
-        doc="A member of a share group that sends no heartbeat for this long is removed from the group.",
+        doc="Maximum time that a share group member can go without sending a heartbeat before it is removed "
+        "from the group.",
     )  # fmt: skip
     group_share_min_session_timeout_ms: int = option(
         "group.share.min.session.timeout.ms", INT, 45_000, at_least=1,
@@ -1012,8 +1023,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_adopt_without_acls: bool = option(
         "kbroker.adopt.without.acls", BOOLEAN, False,
-        doc="Whether to take over Kafka's log directory even if this broker cannot enforce its ACLs. The "
-        "broker may then serve clients that Kafka denied.",
+        doc="Whether to take over a Kafka log directory even if this broker cannot enforce the ACLs stored "
+        "there. If true, clients that Kafka denied might gain access.",
     )  # fmt: skip
     kbroker_audit_log: str | None = option(
         "kbroker.audit.log", STRING, None,
@@ -1153,7 +1164,7 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_bucket_interval_ms: int = option(
         "kbroker.bucket.interval.ms", LONG, MINUTE_MS, at_least=100, dynamic=CLUSTER_WIDE,
-        doc="Interval between restore points. No restore point is created if nothing has changed.",
+        doc="Interval at which the backup creates restore points. No restore point is created if nothing has changed.",
     )  # fmt: skip
     kbroker_bucket_keep_ms: int = option(
         "kbroker.bucket.keep.ms", LONG, 24 * HOUR_MS, at_least=0, dynamic=CLUSTER_WIDE,
@@ -1167,7 +1178,7 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_bucket_sweep_interval_ms: int = option(
         "kbroker.bucket.sweep.interval.ms", LONG, 6 * HOUR_MS, at_least=1000, dynamic=CLUSTER_WIDE,
-        doc="Interval between sweeps, which delete expired restore points and unreferenced objects.",
+        doc="Interval at which expired restore points and unreferenced objects are deleted from the backup bucket.",
     )  # fmt: skip
     kbroker_tracing_endpoint: str | None = option(
         "kbroker.tracing.endpoint", STRING, None,
@@ -1187,7 +1198,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_restore_url: str | None = option(
         "kbroker.restore.url", STRING, None,
-        doc="Backup to restore a new cluster from before it accepts clients (--restore). The option can "
+        doc="Location of a backup to restore into a new cluster (--restore). The restore runs before the "
+        "cluster accepts clients. The option can "
         "remain set afterwards. A completed restore is not repeated, and no restore starts if "
         "kbroker.bucket.url already contains restore points.",
     )  # fmt: skip
@@ -1213,7 +1225,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_retention_disk_min_age_ms: int = option(
         "kbroker.retention.disk.min.age.ms", LONG, HOUR_MS, at_least=0, dynamic=CLUSTER_WIDE,
-        doc="Minimum time after a record arrives before kbroker.retention.disk.percent can delete it.",
+        doc="Minimum time that a record is kept after it arrives, even if disk usage exceeds "
+        "kbroker.retention.disk.percent.",
     )  # fmt: skip
     kbroker_fsync_before_ack: bool = option(
         "kbroker.fsync.before.ack", BOOLEAN, True,
@@ -1222,13 +1235,15 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_journal_bytes: int = option(
         "kbroker.journal.bytes", INT, 256 << 20, at_least=0,
-        doc="Maximum size of the journal, which lets a single fsync cover small writes to all partitions. "
-        "More than a quarter of this size is used only under heavy load. If 0, every write syncs its "
+        doc="Maximum size of the journal, a write-ahead log that lets a single fsync cover small writes to "
+        "all partitions. "
+        "Except under heavy load, the journal uses at most a quarter of this size. If 0, every write syncs its "
         "own segment.",
     )  # fmt: skip
     kbroker_journal_async_io: bool = option(
         "kbroker.journal.async.io", BOOLEAN, True,
-        doc="Whether to write and sync the journal with Linux asynchronous I/O on ext4 and xfs. Otherwise "
+        doc="Whether to write and sync the journal (the write-ahead log) with Linux asynchronous I/O on ext4 "
+        "and xfs. Otherwise "
         "a thread is used, which is slower. In both cases, acknowledgements wait for the sync.",
     )  # fmt: skip
     kbroker_batch_decompressed_bytes_max: int = option(
@@ -1238,11 +1253,12 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_produce_validation: str = option(
         "kbroker.produce.validation", STRING, "records", choices=("records", "batch"),
-        doc="`records` checks every field of every produced record, as Kafka does. `batch` checks only the "
+        doc="How thoroughly produced batches are validated. `records` checks every field of every produced "
+        "record, as Kafka does. `batch` checks only the "
         "batch's header and checksum, so a faulty producer can store records that consumers cannot "
-        "read. `batch` still checks the records if a topic setting, such as compaction, depends on "
-        "them, or if the header's newest timestamp is more than a minute old, so that retention never "
-        "deletes new records.",
+        "read. Even with `batch`, the records are checked if a topic setting such as compaction depends "
+        "on them. They are also checked if the header's maximum timestamp is more than a minute old, "
+        "because an incorrect timestamp could make retention delete new records.",
     )  # fmt: skip
 
 

@@ -223,7 +223,7 @@ def _check_brokers_together(settings: Settings, after: Mapping[str, str]) -> Non
         share = value(buffer) // max(value(threads), 1)
         if share <= CLEANER_BUFFER_BYTES:
             raise _wrong(
-                f"{buffer} must be more than {CLEANER_BUFFER_BYTES} bytes for each of {threads}, but is "
+                f"{buffer} must be more than {CLEANER_BUFFER_BYTES} bytes per cleaner thread ({threads}), but is "
                 f"{share} bytes per thread"
             )
     if value("max.connections.per.ip") == 0 and not value("max.connections.per.ip.overrides"):

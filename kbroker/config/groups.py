@@ -79,7 +79,7 @@ class GroupOptions:
     consumer_session_timeout_ms = _row(
         "consumer.session.timeout.ms",
         at_least=1,
-        doc="A member that sends no heartbeat for this long is removed from the group.",
+        doc="Maximum time that a member can go without sending a heartbeat before it is removed from the group.",
     )
     consumer_heartbeat_interval_ms = _row(
         "consumer.heartbeat.interval.ms", at_least=1, doc="Interval at which members send heartbeats."
@@ -92,7 +92,7 @@ class GroupOptions:
     share_session_timeout_ms = _row(
         "share.session.timeout.ms",
         at_least=1,
-        doc="A member that sends no heartbeat for this long is removed from the group.",
+        doc="Maximum time that a member can go without sending a heartbeat before it is removed from the group.",
     )
     share_heartbeat_interval_ms = _row(
         "share.heartbeat.interval.ms", at_least=1, doc="Interval at which members send heartbeats."
@@ -129,8 +129,8 @@ class GroupOptions:
     )  # fmt: skip
     record_limit_enable: bool = option(
         RECORD_LIMIT_ENABLE, BOOLEAN, False,
-        doc="Whether a fetch acquires no more than the consumer's max.poll.records, even if that splits a "
-        "producer batch.",
+        doc="Whether to limit each fetch strictly to the consumer's max.poll.records, even if a producer "
+        "batch has to be split.",
     )  # fmt: skip
     retry_backoff_ms: int = option(
         RETRY_BACKOFF, INT, 0, at_least=0, at_most=RETRY_BACKOFF_MS_MAX,
@@ -154,7 +154,7 @@ class GroupOptions:
     streams_session_timeout_ms = _row(
         "streams.session.timeout.ms",
         at_least=1,
-        doc="A member that sends no heartbeat for this long is removed from the group.",
+        doc="Maximum time that a member can go without sending a heartbeat before it is removed from the group.",
     )
     streams_heartbeat_interval_ms = _row(
         "streams.heartbeat.interval.ms", at_least=1, doc="Interval at which members send heartbeats."

@@ -45,7 +45,9 @@ def other_nodes(options: Mapping[str, str]) -> OtherNodes | None:
         why = f"{BOOTSTRAP} may refer to another node, and kbroker does not connect to it"
         return OtherNodes(BOOTSTRAP, why, is_certain=False)
     if items(options, ZOOKEEPER):
-        return OtherNodes(ZOOKEEPER, f"brokers do not find each other through {ZOOKEEPER}", is_certain=False)
+        return OtherNodes(
+            ZOOKEEPER, f"kbroker does not use {ZOOKEEPER} to find other brokers", is_certain=False
+        )
     return None
 
 

@@ -93,7 +93,7 @@ class LoginModules:
                 if line is not None:
                     self._warn(
                         f"{path} overrides sasl.jaas.config, as in Kafka. To use the option instead of the "
-                        f"file, rename it to {own}"
+                        f"file, rename the option to {own}"
                     )
                 return options
         if line is None and not path and "java.security.auth.login.config" in self._properties:

@@ -59,7 +59,7 @@ class Protections:
         if not value:
             return ""
         if listener in self._absent:
-            return "that listener is not served"
+            return "kbroker does not open that listener"
         self._refuse_unmet(name, value)
         if name in _OF_AUTHORIZER and not self._given.get("authorizer.class.name"):
             return "there is no authorizer"

@@ -73,8 +73,9 @@ def _users(found: Iterable[_Entry]) -> list[_Entry]:
         return entries
     if len(entries) > 2:
         raise StartError(
-            f"{names[0][0]} would create a user called {names[0][1]}. Keep only {names[0][1]} and "
-            f"{passwords[0][1]} to define a single user, or name each entry after its user"
+            f"{names[0][0]} would create a user called {names[0][1]}. To define a single user, keep only "
+            f"the entries {names[0][1]} and {passwords[0][1]}. To define several users, name each entry "
+            "after its user"
         )
     return [(passwords[0][0], names[0][2].strip(), passwords[0][2])]
 

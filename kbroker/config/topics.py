@@ -251,17 +251,17 @@ class TopicConfig:
     )  # fmt: skip
     remote_copy_lag_ms: int = option(
         "remote.copy.lag.ms", LONG, 0, at_least=-1, falls_back_to=[("log.remote.copy.lag.ms", 1)],
-        doc="Part of tiered storage. Has no effect here.",
+        doc="A Kafka tiered storage option. Has no effect here.",
     )  # fmt: skip
     remote_copy_lag_bytes: int = option(
         "remote.copy.lag.bytes", LONG, -1, at_least=-1, falls_back_to=[("log.remote.copy.lag.bytes", 1)],
-        doc="Part of tiered storage. Has no effect here.",
+        doc="A Kafka tiered storage option. Has no effect here.",
     )  # fmt: skip
     remote_log_copy_disable: bool = option(
         "remote.log.copy.disable", BOOLEAN, False,
-        doc="Excludes the topic's records from the backup to kbroker.bucket.url. A tiered topic stays in "
-        "the backup, but no further records are tiered. Has no effect on internal topics, or on "
-        "untiered ones with remote.log.delete.on.disable.",
+        doc="Excludes the topic's records from the backup to kbroker.bucket.url. For a tiered topic, this "
+        "option only stops further records from being tiered, and the topic is still backed up. Has no "
+        "effect on internal topics, or on non-tiered topics that have remote.log.delete.on.disable=true.",
     )  # fmt: skip
     remote_log_delete_on_disable: bool = option(
         "remote.log.delete.on.disable", BOOLEAN, False,
@@ -275,12 +275,12 @@ class TopicConfig:
     kbroker_mirror_source: str = option(
         MIRROR_SOURCE, STRING, "", internal=True, check=check_mirror_mark,
         doc="Set by `kbroker mirror` to record the topic's state and source. Producers and retention are "
-        "blocked until the topic is promoted.",
+        "blocked until the topic is made writable with `kbroker mirror promote`.",
     )  # fmt: skip
     kbroker_mirror_groups: str = option(
         MIRROR_GROUPS, STRING, "", internal=True,
-        doc="Set by `kbroker mirror` to record digests of the source cluster's group offsets when the "
-        "topic was promoted.",
+        doc="Set by `kbroker mirror` when a mirror topic is promoted (made writable). Contains hashes of the "
+        "consumer group offsets that the source cluster had at that time.",
     )  # fmt: skip
     kbroker_retention_suspended: bool = option(
         RETENTION_SUSPENDED, BOOLEAN, False, internal=True, falls_back_to=[(RETENTION_SUSPENDED, 1)],
@@ -289,7 +289,8 @@ class TopicConfig:
     )  # fmt: skip
     kbroker_backup_skip_damaged: tuple[str, ...] = option(
         SKIP_DAMAGED, LIST, (), internal=True, check=check_skipped,
-        doc="Offsets, as PARTITION:FIRST-LAST, that the backup and tiering skip if no intact copy of them exists.",
+        doc="Offset ranges of damaged records, in the format PARTITION:FIRST-LAST. Backups and tiered storage "
+        "skip these records if no intact copy exists.",
     )  # fmt: skip
     internal_segment_bytes: int | None = option(
         "internal.segment.bytes", INT, None, internal=True,

@@ -196,7 +196,9 @@ class Loading:
         if self._failed_reads < READS_MAX:
             return partial(self._after, READ_PAUSE_SECONDS * self._failed_reads)
         if isinstance(error, EOFError):
-            self._partition.log.damaged(Damaged(region.at, f"{region.file.path} is shorter than it was"))
+            self._partition.log.damaged(
+                Damaged(region.at, f"{region.file.path} was truncated while it was being read")
+            )
         elif error is not None and self._partition.is_replicated:
             self._partition.log.unreadable(error)
         raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error))

@@ -104,7 +104,7 @@ CONTROLLER = _cluster.add(
 )
 CLUSTER_TERM = _cluster.add(
     Gauge, "kbroker_cluster_log_term",
-    help="Raft term of the cluster log. It increases with each controller election.",
+    help="Raft term of the cluster metadata log. It increases with each controller election.",
 )
 ELECTIONS = _cluster.add(
     Counter, "kbroker_controller_elections_total",
@@ -113,8 +113,8 @@ ELECTIONS = _cluster.add(
 )
 LEASES_LOST = _cluster.add(
     Counter, "kbroker_leases_lost_total",
-    help="Number of times that this broker's lease expired, causing it to reject group requests and report "
-    "not ready.",
+    help="Number of times that this broker's lease from the controller expired, for example after missed "
+    "heartbeats. Without a lease, the broker rejects group requests and reports that it is not ready.",
 )
 ISOLATIONS = _cluster.add(
     Counter, "kbroker_isolations_total",
@@ -122,16 +122,18 @@ ISOLATIONS = _cluster.add(
 )
 CLUSTER_INDEX = _cluster.add(
     Gauge, "kbroker_cluster_log_index",
-    help="Index of the last cluster log entry that this broker has applied.",
+    help="Index of the last cluster metadata log entry that this broker has applied.",
 )
 CLUSTER_REPAIRS = _cluster.add(
     Counter, "kbroker_cluster_log_repairs_total",
-    help="Number of times that this broker found its Raft journal damaged and rewrote it or copied it again.",
+    help="Number of times that this broker repaired its damaged copy of the cluster metadata log, either by "
+    "rewriting the log or by fetching it again.",
 )
 OTHER_HISTORY = _cluster.add(
     Gauge, "kbroker_other_history_brokers", "history",
-    help="Brokers seen in the last 30 s that run a diverged copy of this cluster: `replaced` if a recovery from "
-    "quorum loss superseded their copy, `rival` if neither copy supersedes the other.",
+    help="Brokers seen in the last 30 s whose cluster metadata has diverged from this broker's. The history "
+    "label is `replaced` if their metadata was superseded when the cluster was recovered from quorum "
+    "loss, or `rival` if neither version supersedes the other.",
 )
 LEADERLESS = _cluster.add(
     Gauge, "kbroker_leaderless_partitions",
@@ -157,7 +159,7 @@ PRODUCER_IDS = _cluster.add(
 )
 LEADERS = _cluster.add(
     Gauge, "kbroker_leaders",
-    help="Partitions that this broker leads and serves.",
+    help="Partitions for which this broker is the active leader.",
 )
 UNDER_REPLICATED = _cluster.add(
     Gauge, "kbroker_under_replicated_partitions",
@@ -173,7 +175,8 @@ ISR_CHANGES = _cluster.add(
 )
 UNREACHED = _cluster.add(
     Gauge, "kbroker_unreached_brokers",
-    help="Unfenced brokers that share partitions with this broker but that this broker cannot fetch from.",
+    help="Brokers that this broker cannot fetch from. Counts only unfenced brokers that have a partition in "
+    "common with this broker.",
 )
 FOLLOWER_LAG = _cluster.add(
     Gauge, "kbroker_follower_lag_max",
@@ -193,17 +196,18 @@ REPAIRS = _cluster.add(
 )
 SALVAGED = _cluster.add(
     Counter, "kbroker_committed_offsets_put_aside_total",
-    help="Committed offsets that were missing on the leader and that a follower on this broker moved to a "
-    "-stray directory.",
+    help="Committed records, counted by offset, that a follower on this broker had but the leader did not. The "
+    "follower saved these records in a directory whose name ends in -stray.",
 )
 PUT_ASIDE = _cluster.add(
     Gauge, "kbroker_put_aside_offsets",
-    help="The value of kbroker_committed_offsets_put_aside_total as a gauge. Use it for alerts, because "
-    "some collectors subtract a counter's first value.",
+    help="The value of kbroker_committed_offsets_put_aside_total as a gauge. Use this gauge for alerts, "
+    "because some collectors treat a counter's first sample as zero and would miss an early increase.",
 )
 LOST = _cluster.add(
     Gauge, "kbroker_lost_partitions", "topic", "partitions", "restore_command",
-    help="Partitions whose only replica came back empty. Reported until you run `kbroker cluster "
+    help="Partitions that lost their records because the broker with their only replica restarted without the "
+    "data. Reported until you run `kbroker cluster "
     "accept-loss`. At most 100 series.",
 )
 OFFLINE = _cluster.add(
@@ -244,18 +248,19 @@ JOURNAL_ASYNC_SYNCS = _storage.add(
 )
 PARTITION_SYNCS = _storage.add(
     Counter, "kbroker_partition_syncs_total",
-    help="Flushes that synced a partition's own files: large writes, new segments, and every flush while the "
-    "journal is full.",
+    help="Flushes that synced a partition's own files instead of the shared journal (write-ahead log). This "
+    "happens for large writes, for new segments, and while the journal is full.",
 )
 JOURNAL_LIVE = _storage.add(
     Gauge, "kbroker_journal_live_bytes",
-    help="Bytes in the journal that would be replayed after a crash. The journal is full when this value "
+    help="Bytes in the journal (write-ahead log) that would be replayed after a crash. The journal is full "
+    "when this value "
     "approaches kbroker.journal.bytes.",
 )
 TAIL_BYTES = _storage.add(
     Gauge, "kbroker_tail_bytes",
     help="Memory used by recent batches that have not been written to their segments yet, up to 16 MiB. "
-    "The journal makes these batches durable.",
+    "The journal (write-ahead log) protects these batches against a crash.",
 )
 DISK_FREE = _storage.add(
     Gauge, "kbroker_log_dir_free_bytes",
@@ -295,11 +300,11 @@ TOMBSTONES_HELD = _storage.add(
 )
 SCRUBBED = _storage.add(
     Counter, "kbroker_scrubbed_bytes_total",
-    help="Segment bytes that the scrubber has verified as intact.",
+    help="Segment bytes that the background corruption scan (scrubber) has verified as intact.",
 )
 SCRUB_PASSES = _storage.add(
     Counter, "kbroker_scrub_passes_total",
-    help="Completed passes of the scrubber over all logs.",
+    help="Number of times that the scrubber has finished scanning all logs for corruption.",
 )
 
 _backup = Section("Backup")
@@ -342,13 +347,15 @@ TIERED_EVICTABLE = TIERING.add(
 )
 TIERED_BORROWED = TIERING.add(
     Gauge, "kbroker_tiered_borrowed_bytes",
-    help="Tiered bytes that remain to be copied from a previous bucket prefix, for example after a "
+    help="Bytes of tiered data that still have to be copied from a previous bucket location to the current "
+    "one, for example after a "
     "restore. Reported by the controller.",
 )
 TIERED_LOST = TIERING.add(
     Gauge, "kbroker_tiered_lost_objects",
-    help="Tiered storage objects found missing during the last sweep or while copying from a previous "
-    "bucket prefix. Reported by the controller.",
+    help="Tiered storage objects that are missing from the bucket. They were detected during the last periodic "
+    "cleanup of the bucket, or while data was copied from a previous bucket location. Reported by the "
+    "controller.",
 )
 TIERED_READ_BYTES = TIERING.add(
     Counter, "kbroker_tiered_read_bytes_total",
@@ -356,8 +363,8 @@ TIERED_READ_BYTES = TIERING.add(
 )
 TIERED_READ_ERRORS = TIERING.add(
     Counter, "kbroker_tiered_read_errors_total",
-    help="Reads from the bucket for consumers that failed because the bucket rejected the request or did "
-    "not respond, or because an object is missing or damaged.",
+    help="Failed attempts to read tiered records for consumers. A read fails if the bucket rejects the request "
+    "or does not respond, or if an object is missing or damaged.",
 )
 
 _groups = Section("Consumer groups")
@@ -393,7 +400,7 @@ RETRIES_WAITING = _groups.add(
 )
 RETRIES_NEXT_DUE = _groups.add(
     Gauge, "kbroker_retries_next_due_seconds", "group",
-    help="Time until the group's next retry is due, rounded up.",
+    help="Time until the share group's next record is due for redelivery, rounded up.",
 )
 DEAD_LETTERS = _groups.add(
     Counter, "kbroker_dead_letters_total",
@@ -481,9 +488,9 @@ THROTTLE_TIME = _clients.add(
 )
 CERTIFICATE_EXPIRY = _clients.add(
     Gauge, "kbroker_certificate_expiry_timestamp_seconds", "listener", "store",
-    help="Expiry time in seconds since the Unix epoch. The store label selects the broker's certificate "
-    "(keystore), or the earliest expiry among its CA certificates (chain), the trusted certificates "
-    "(truststore) or the revocation lists (crl).",
+    help="Earliest TLS expiry time, in seconds since the Unix epoch. The store label shows what expires: the "
+    "broker's certificate (keystore), a CA certificate in its chain (chain), a trusted certificate "
+    "(truststore) or a revocation list (crl).",
 )
 
 _process = Section("Process")
@@ -497,8 +504,8 @@ READY = _process.add(
 )
 DROPPED_LINES = _process.add(
     Counter, "kbroker_stderr_dropped_lines_total",
-    help="Log lines, and audit lines for denied requests, that were dropped because the process reading "
-    "stderr stalled.",
+    help="Log lines that were dropped because the process reading stderr stalled. Includes audit log lines for "
+    "denied requests.",
 )
 LOOP_DELAY = _process.add(
     Histogram, "kbroker_event_loop_delay_seconds",

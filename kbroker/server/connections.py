@@ -204,7 +204,11 @@ class Connections:
             return "max_connections_per_ip", f"max.connections.per.ip={allowed} are open", ""
         authenticator = self._authenticators.get(listener)
         if authenticator is not None and (limit := authenticator.pending.make_room(ip)):
-            return "unauthenticated", f"{limit} are open", "raise that limit if these are real clients"
+            return (
+                "unauthenticated",
+                f"{limit} are open",
+                "raise the limit if the connections come from legitimate clients",
+            )
         return None
 
     def _hold_for_alert(self, sock: Any) -> None:

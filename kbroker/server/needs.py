@@ -34,7 +34,10 @@ DENIAL_CODES = {
 
 def audit_log_full(node_id: int) -> KafkaError:
     """Return the retriable error for a change whose audit line would find no room."""
-    why = f"Nothing was changed: the audit log of broker {node_id} is full. Check what reads its stderr."
+    why = (
+        f"Nothing was changed: the audit log of broker {node_id} is full. Check whether the process that reads "
+        "the broker's stderr has stalled."
+    )
     return KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
 
 

@@ -85,7 +85,10 @@ class TlsListener:
             by_end = sorted(set(found), key=lambda each: each.ends)
             if faults := [fault for each in by_end if (fault := each.fault(now))]:
                 others = {"others": len(faults) - 1} if len(faults) > 1 else {}
-                cure = "replace it with the renewed certificate. Chains that contain an expired certificate are rejected"
+                cure = (
+                    "replace the certificate with a renewed one. Chains that contain an expired certificate "
+                    "are rejected"
+                )
                 yield f"a certificate in {where} {faults[0]}", {**others, "cure": cure}
         for issuer, dates in tls.crls.items():
             is_near = dates.ends - now < max((dates.ends - dates.begins) / 4, CRL_WARNING_SECONDS_MIN)

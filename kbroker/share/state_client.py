@@ -153,5 +153,6 @@ class StateClient:
             group=key.group_id,
             partition=f"{SHARE_STATE_TOPIC}-{shard}",
             error=error.name,
-            cure="this partition needs a leader, its in-sync replicas, and a max.message.bytes of 1 MB",
+            cure="check that this partition has a leader and enough in-sync replicas, and that its topic's "
+            "max.message.bytes is at least 1 MB",
         )

@@ -271,7 +271,7 @@ TOO_LARGE = {
     f"may have at most {TASKS_MAX}": {
         "topology": topology_of(subtopology("0", reads=[internal("r", 2**31 - 1)]))
     },
-    "tasks need more than": {"topology": topology_of(subtopology("0", reads=[internal("r", 1000)]))},
+    "tasks would take more than": {"topology": topology_of(subtopology("0", reads=[internal("r", 1000)]))},
     "topology exceeds": {
         "topology": topology_of(subtopology("0", ["t"], changelogs=[internal("log", a="x" * 9000)]))
     },

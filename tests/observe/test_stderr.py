@@ -171,7 +171,7 @@ def test_a_broker_serves_records_while_changes_wait_for_the_reader_of_its_audit_
                 8,
             )
             restored = producer.ask(RestoreRecordsRequest(topic=topic), 0)
-            assert "Check what reads its stderr" in restored.error_message
+            assert "reads the broker's stderr has stalled" in restored.error_message
             assert admin.silent()
             assert [topic] == [each.name for each in producer.ask(MetadataRequest(topics=None), 8).topics]
             read = threads.submit(reader.read)

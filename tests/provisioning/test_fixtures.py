@@ -242,5 +242,5 @@ def test_pytest_names_the_topics_of_the_file_that_a_reset_had_to_keep(file, tmp_
 
         assert ["earlier", "foreign"] == sorted(staging.topics())
     assert ["topic earlier"] == [
-        line.partition(":")[0] for line in out.splitlines() if "earlier records" in line
+        line.partition(":")[0] for line in out.splitlines() if "before this test run" in line
     ]

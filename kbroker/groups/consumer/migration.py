@@ -61,7 +61,9 @@ def upgrade(classic: ClassicGroup, env: GroupEnvironment, now: Now) -> tuple[Gro
     records = classic.tombstones() + state.all_records()
     if size_of(records) > env.batch_bytes():
         raise _refusal(
-            classic, "its members do not fit in one batch. Raise max.message.bytes of __consumer_offsets"
+            classic,
+            "its member metadata is too large to store in one record batch. Raise max.message.bytes of "
+            "__consumer_offsets",
         )
     return state, [
         Save(records),

@@ -168,7 +168,10 @@ class ShareGroup:
         member = member._replace(profile=profile)
         record = records.profile(self.group_id, member)
         if size_of([record]) > self._env.batch_bytes():
-            why = f"The subscription does not fit in one batch. Subscribe to fewer topics, or {RAISE_LIMIT}."
+            why = (
+                "The subscription is too large to store in one record batch. Subscribe to fewer topics, or "
+                f"{RAISE_LIMIT}."
+            )
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
         self._changes.save(record)
         self._members[member.id] = member

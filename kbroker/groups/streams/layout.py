@@ -131,7 +131,10 @@ def _why_too_many(tasks: Mapping[str, int], batch_bytes: int) -> str | None:
         )
     held_bytes = _TASK_BYTES * total + 4 * sum(_SUBTOPOLOGY_BYTES + len(id.encode()) for id in tasks)
     if held_bytes > batch_bytes // 2:
-        return f"The {total} tasks need more than {batch_bytes // 2} bytes. Use fewer partitions, or {RAISE_LIMIT}."
+        return (
+            f"Storing the assignment of {total} tasks would take more than {batch_bytes // 2} bytes. Use fewer "
+            f"partitions, or {RAISE_LIMIT}."
+        )
     return None
 
 

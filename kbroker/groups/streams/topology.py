@@ -168,7 +168,8 @@ def _upstream_first(
                     heapq.heappush(due, (round + (reader < writer), reader))
     if unknown := readers.keys() - known:
         raise invalid(
-            f"No source topic leads to repartition topic {min(unknown)}, so its partition count cannot be "
+            f"Repartition topic {min(unknown)} is not reachable from any source topic, so its partition "
+            "count cannot be "
             "determined. Either no subtopology writes to it, or it is part of a cycle."
         )
     return ordered

@@ -106,7 +106,10 @@ class Login:
         """Check the size of a frame, and count its memory, before it is received."""
         self._check_size(size)
         if not self._context.pending.charge(self._connection, size):
-            raise ProtocolError(f"not enough login memory is left for a frame of {size} bytes. Try again")
+            raise ProtocolError(
+                f"a request of {size} bytes does not fit in the memory that is left for unauthenticated "
+                "connections. Try again"
+            )
 
     def _check_size(self, size: int) -> None:
         least, most = 1 if self._bare else FRAME_SIZE_MIN, self._options.frame_size_max

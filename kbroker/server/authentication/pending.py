@@ -64,7 +64,7 @@ class PendingConnections:
             self._expel(
                 oldest,
                 f"it is the oldest pending login, and the broker has reached {limit}",
-                "raise that limit if these are real clients",
+                "raise the limit if the connections come from legitimate clients",
             )
         return None
 
@@ -97,7 +97,10 @@ class PendingConnections:
             if self._entries[largest].frame_bytes <= frame_bytes:
                 return False
             self._expel(
-                largest, "login memory is exhausted, and this connection has the largest incomplete frame", ""
+                largest,
+                "unauthenticated connections have reached their memory limit, and this connection has the "
+                "largest incomplete request",
+                "",
             )
         self._frame_bytes += frame_bytes - entry.frame_bytes
         entry.frame_bytes = frame_bytes

@@ -111,7 +111,7 @@ def _check_count(kind: int, *, too_many: bool) -> None:
     if too_many and kind in _UNSEEN:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"A request may specify at most {UNSEEN_MAX} groups and client metrics.",
+            f"A request can specify at most {UNSEEN_MAX} resources of type GROUP or CLIENT_METRICS.",
         )
 
 
@@ -364,7 +364,7 @@ def _altering(
         if isinstance(result, KafkaError):
             _refuse(answer, result)
         elif change.name not in left_out and _is_left_out(services, change):
-            hint = f"unset {COPY_DISABLE} to back it up"
+            hint = f"unset {COPY_DISABLE} to include the topic in the backup"
             get_logger("backup").warning("topic left out of the backup", topic=change.name, cure=hint)
         yield 1
     return response

@@ -107,7 +107,7 @@ class _PythonPattern:
     def matches(self, name: str) -> bool:
         """Tell whether the pattern matches all of an id."""
         if self._steps(name) > STEPS_MAX:
-            raise _refusal("use a pattern with fewer of * + ? { |")
+            raise _refusal("use a pattern with fewer of the operators * + ? { |")
         return self._compiled.fullmatch(name) is not None
 
     def items(self, name: str) -> int:

@@ -206,9 +206,9 @@ def _check_registered(services: Services, brokers: Sequence[int]) -> Work[None]:
             if topics := (yield from _topics_with_replicas_on(services, broker)):
                 message = (
                     f"Broker {broker} is unregistered, but still has replicas of {some(topics)}. "
-                    "Reassign them with kafka-reassign-partitions. When you shrink to two brokers, the internal topics "
-                    "need this second reassignment after `unregister`. Alternatively, start the broker again, "
-                    "and then repeat this command."
+                    "Reassign them with kafka-reassign-partitions. Alternatively, start the broker again, "
+                    "and then repeat this command. When you shrink a cluster to two brokers, the internal "
+                    "topics need a second reassignment after the third broker is unregistered."
                 )
             raise KafkaError(ErrorCode.BROKER_ID_NOT_REGISTERED, message)
 

@@ -385,7 +385,10 @@ class Produce:
         finally:
             ticket.close()
         if not is_checked:
-            why = f"The batch for {partition.tp} timed out behind other large compressed batches. Send it again."
+            why = (
+                f"The batch for {partition.tp} timed out while the broker was processing other large "
+                "compressed batches. Send it again."
+            )
             self._refusal = KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
             raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
 

@@ -85,7 +85,8 @@ class TieringCheck:
             response = yield from awaited
             if response is None:
                 why = (
-                    f"Broker {broker} did not report whether it has a bucket. Nothing was changed. Try again."
+                    f"Broker {broker} did not respond when asked whether it has a bucket configured for "
+                    "tiered storage. Nothing was changed. Try again."
                 )
                 raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, why)
             if response.refusal == NO_BUCKET:

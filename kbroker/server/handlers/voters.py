@@ -84,7 +84,9 @@ def _check_candidate(services: Services, id: int, directory: UUID) -> None:
         )
     if broker.directory != directory:
         raise KafkaError(
-            ErrorCode.INVALID_VOTER_KEY, f"Broker {id} has a different directory id. See its meta.properties."
+            ErrorCode.INVALID_VOTER_KEY,
+            f"The directory id in the request does not match broker {id}. Use the directory id from that "
+            "broker's meta.properties.",
         )
     if id in state.intents.leaving:
         raise KafkaError(
@@ -123,7 +125,9 @@ def _carry_out(services: Services, wish: WishVote, seconds: float) -> Steps[None
         raise error
     if not (yield from await_voters(services, lambda voters: (wish.broker in voters) == wish.votes, until)):
         raise KafkaError(
-            ErrorCode.REQUEST_TIMED_OUT, "The voters have not changed yet, and the controller keeps trying."
+            ErrorCode.REQUEST_TIMED_OUT,
+            "The request timed out before the set of voters changed. The controller is still trying to "
+            "apply the change.",
         )
 
 

@@ -180,7 +180,7 @@ class _Records:
             length, begin = length_at(self._data, self._position)
             delta, at = read_varint(self._data, read_varint(self._data, begin + 1)[1])
         except (IndexError, ValueError, KafkaError) as error:
-            raise Malformed("the lengths of its batch do not add up") from error
+            raise Malformed("the record batch has inconsistent length fields") from error
         return self._base + delta, at, min(begin + length, len(self._data))
 
     def _field(self, at: int, end: int) -> tuple[bytes | None, int]:
