@@ -110,7 +110,9 @@ def _topic_gaps(rows: Iterable[Mapping[str, Any]], windows: Mapping[int, int]) -
     if truncated := [
         f"{row['client_id'] or 'a client'} at {row['address']}" for row in rows if row["has_unlisted_uses"]
     ]:
-        gaps.append(f"a broker's limit has truncated the topics and groups of {some(truncated)}")
+        gaps.append(
+            f"a broker reached its limit and lists only some of the topics and groups of {some(truncated)}"
+        )
     return gaps
 
 

@@ -23,12 +23,13 @@ NO_MAJORITY_CURE = (
 )
 _FORK_KINDS = {1: "recovery", 2: "restore", 3: "drill"}
 _REPLACED = (
-    "it has a log from before `kbroker recover`. Stop this broker. If its id has been started on a new disk "
-    "since, do not use its old disk again. Otherwise remove the folder `cluster` from its data directory"
+    "it has a metadata log from before `kbroker recover` was run. Stop this broker. If a broker with the "
+    "same id has since been started on a new disk, do not use the old disk again. Otherwise remove the "
+    "folder `cluster` from its data directory"
 )
 _RIVAL = (
-    "it has a second history of this cluster, which may also accept writes. Choose one history, and start the "
-    "other history's brokers on empty data directories"
+    "its metadata log has diverged, so the cluster has split into two sets of brokers that may both accept "
+    "writes. Choose the set to keep, and start the other brokers on empty data directories"
 )
 
 

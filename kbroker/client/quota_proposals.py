@@ -65,7 +65,7 @@ class QuotaProposals:
     def propose(self, row: Row, client: ConnectedClient) -> tuple[Quota | None, str | None]:
         """Return a quota and its warning, or None and the reason. A quota of both names outranks all others."""
         if client.user is None:
-            return None, "no quota applies to a client before its login"
+            return None, "quotas do not apply to a client that has not logged in yet"
         entity = row["user"], row["client_id"]
         usages, throttled_share = self._usage[entity].values(), self._throttled_share[entity]
         limits, is_idle = _half_of(usages), not any(any(each.values()) for each in usages)
@@ -85,7 +85,7 @@ class QuotaProposals:
 
     def _warnings(self, row: Row, names: Mapping[str, str | None]) -> Iterable[str]:
         for noun in (kind.replace("-", " ") for kind, name in names.items() if name is None):
-            yield f"the command cannot specify this {noun}, so it limits each {noun} without its own quota"
+            yield f"the command cannot specify this {noun}, so it limits each {noun} that has no quota of its own"
         matched = self._rows_by_names[tuple(names.values())]
         if len(matched) > 1:
             others = [_client_in_words(each) for each in matched[: NAMED_MAX + 1] if each is not row][
@@ -97,7 +97,8 @@ class QuotaProposals:
             )
         if _LIBRARY_DEFAULT_ID.fullmatch(row["client_id"]):
             yield (
-                "this row may be several applications, since its id is a library's default. Give each its own "
+                "this row may represent several applications, because its client id is a library's "
+                "default. Give each application its own "
                 "client.id, or the quota slows them all"
             )
 

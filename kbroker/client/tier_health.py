@@ -8,7 +8,7 @@ from typing import NamedTuple
 from kbroker.client.survey import Survey
 from kbroker.protocol.messages.own import DescribeBackupResponse
 
-_BACKLOG = "a backlog is being sealed. If it does not shrink, see the logs of the leader and the controller"
+_BACKLOG = "a backlog of segments is being tiered. If it does not shrink, see the logs of the leader and the controller"
 
 
 class TierHealth(NamedTuple):
@@ -75,7 +75,9 @@ def missing_bucket(survey: Survey) -> str | None:
     if not survey.lacking_bucket:
         return None
     brokers = " and ".join(f"broker {each}" for each in survey.lacking_bucket)
-    return f"topics are tiered, but nothing is sealed by {brokers}, where kbroker.bucket.url is not set"
+    return (
+        f"topics are tiered, but no segments are uploaded by {brokers}, where kbroker.bucket.url is not set"
+    )
 
 
 def differing_urls(survey: Survey) -> str | None:
@@ -116,7 +118,7 @@ def borrowing(survey: Survey) -> Borrowing | None:
     found = _controller(survey) or next(iter(survey.backups), None)
     if found is None or not found.former_urls:
         return None
-    reason = "do not delete anything there until its tiered records are copied"
+    reason = "do not delete anything under a previous prefix until its tiered records are copied"
     if found.borrow_problem:
         reason += f". The copy fails: {found.borrow_problem}"
     return Borrowing(found.former_urls, found.borrowed_bytes if found.is_controller else None, reason)

@@ -67,8 +67,9 @@ async def mirroring_of(cluster: Cluster, name: str) -> str | None:
         return None
     if mark.state is TopicState.STOPPED:
         return (
-            f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). Delete it to copy it "
-            "again, or make it writable as it is by passing --force to `kbroker mirror promote`"
+            f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). To keep its "
+            "records and make it writable, pass --force to `kbroker mirror promote`. To copy the topic "
+            "again, delete it"
         )
     return f"{name} follows the cluster {mark.cluster_id}, and is read-only until you run `kbroker mirror promote`"
 

@@ -46,8 +46,9 @@ class Assessment(NamedTuple):
             return []
         return [
             f"the deletion of {some_names(self.history.reopened)} has rewound these groups: "
-            f"{some_names(readers)}. If they wrote to a topic that was kept ({some_names(written)}), they will "
-            "write those results twice. Before you start them, migrate that topic again too, unless it is in "
+            f"{some_names(readers)}. If they wrote to a topic that was kept ({some_names(written)}), they "
+            "will write the same output there again. Before you start the groups, migrate that topic again "
+            "too, unless it is in "
             "production at the target"
         ]
 

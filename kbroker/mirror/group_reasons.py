@@ -60,7 +60,8 @@ def undecided(found: Finding) -> str:
 def no_way_back(found: Finding) -> str:
     """Refuse the rewind of a group that the source lacks."""
     return (
-        f"the source has no offsets for this group, which {REWIND_GROUP} needs. First run {_resets(found)}, or "
+        f"the source has no offsets for this group, so {REWIND_GROUP} cannot rewind it. First run "
+        f"{_resets(found)}, or "
         f"reset the group to offsets of your choice and promote with {option_for(KEEP_GROUP, found.group)}"
     )
 
@@ -69,8 +70,8 @@ def ran_in_both(found: Finding) -> str:
     """Offer the two choices for a group that has run in both clusters."""
     return (
         f"{_where(found)}, where it has moved since the promotion. With {option_for(REWIND_GROUP, found.group)} it reads "
-        f"up to {_repeated(found)} twice. With {option_for(KEEP_GROUP, found.group)} it skips them, even if their "
-        "results are deleted"
+        f"up to {_repeated(found)} twice. With {option_for(KEEP_GROUP, found.group)} it skips those "
+        "records, even if the output that it produced from them has been deleted"
     )
 
 
@@ -82,8 +83,9 @@ def ran_in_both_summary(found: Finding) -> str:
 def ran_in_added(found: Finding) -> str:
     """Offer the two choices for a group that is further in a partition which the source lacks."""
     return (
-        f"it has advanced in {found.partition}, which only the target has, and has moved at the source since "
-        "the promotion. If you have deleted its results at the target, promote with "
+        f"it has advanced in {found.partition}, which exists only at the target, and its offsets at the "
+        "source have also changed since the promotion. If you have deleted the group's output at the "
+        "target, promote with "
         f"{option_for(REWIND_GROUP, found.group)}. Otherwise, promote with "
         f"{option_for(KEEP_GROUP, found.group)}"
     )
@@ -97,8 +99,9 @@ def misses_deleted(found: Finding) -> str:
     count = missed_count(facts.source_offset(place) or 0, extent)
     return (
         f"{found.partition} begins at offset {extent.copy_start} at the target, so the group would miss "
-        f"{counted(count, 'offset')} that it has yet to read at the source. Accept that with "
-        f"{option_for(KEEP_GROUP, group)}. Or, unless {place[0]} is in production at the target, delete the "
+        f"{counted(count, 'offset')} that it has yet to read at the source. To skip those records, promote with "
+        f"{option_for(KEEP_GROUP, group)}. Alternatively, if {place[0]} is not in production at the target, "
+        "delete the "
         f"topic there to copy it again, {loss_of_deletion(scope.own_records.get(place[0]))}"
     )
 
@@ -108,7 +111,7 @@ def out_of_reach(found: Finding) -> str:
     facts, state = found.facts, "has no offset"
     if (offset := facts.target_offset(found.place)) is not None:
         is_beyond = facts.outside[found.place].progress != offset
-        state = f"has advanced to {offset}{' with later records finished' * is_beyond}"
+        state = f"has advanced to {offset}{' (with some later records already processed)' * is_beyond}"
     # A reset would create a missing share group as a consumer group.
     is_missing = facts.is_share and not facts.at_target
     hint = (
@@ -148,7 +151,8 @@ def ahead_unexplained(found: Finding) -> str:
         hint = _rewind(found)
     return (
         f"{_where(found)}, and that topic is promoted. If the group has advanced at the target and you are "
-        f"keeping all its results there, promote with {option_for(KEEP_GROUP, group)}. Otherwise, {hint}"
+        f"keeping all the output that it wrote there, promote with {option_for(KEEP_GROUP, group)}. "
+        f"Otherwise, {hint}"
     )
 
 
@@ -169,14 +173,15 @@ def misses_uncopied(found: Finding) -> str:
 
 def lags_for_good(found: Finding) -> str:
     """Describe a group that lags in a promoted topic, where no mirror moves it."""
-    return f"{_where(found)}, and that topic is promoted. To set the source's offsets, {_rewind(found)}"
+    return f"{_where(found)}, and that topic is promoted. To reset the group to the source's offsets, {_rewind(found)}"
 
 
 def ran_in_unselected(found: Finding) -> str:
     """Warn of a group that may be another team's."""
     return (
-        f"the group {found.group} has run in both clusters, in {some_names(found.topics)} outside the selection. If "
-        "you have deleted its results at the target, and it has not written them again, promote again with "
+        f"the group {found.group} has run in both clusters, in {some_names(found.topics)}, which this "
+        "command does not select. If you have deleted the group's output at the target, and the group has "
+        "not written it again, promote again with "
         f"{option_for(REWIND_GROUP, found.group)}"
     )
 
@@ -215,8 +220,8 @@ def _cost_of_bounds(found: Finding) -> str:
     if not (count := sum(by_topic.values())):
         return ""
     return (
-        ". These offsets are lower bounds, since a promotion does not store each partition's end. The results "
-        f"of up to {counted(count, 'record')} may be duplicated. If you know the exact offsets, reset the "
+        ". These offsets are lower bounds, since a promotion does not store each partition's end offset. "
+        f"The group may process up to {counted(count, 'record')} twice. If you know the exact offsets, reset the "
         f"group to them, and promote with {option_for(KEEP_GROUP, found.group)}"
     )
 
@@ -258,5 +263,5 @@ def _where(found: Finding) -> str:
         "without an offset" if each is None else f"at {each}"
         for each in (facts.target_offset(place), facts.source_offset(place))
     )
-    ours += " with later records finished" * (place in facts.finished_beyond)
+    ours += " (with some later records already processed)" * (place in facts.finished_beyond)
     return f"in {found.partition} it is {ours}, and {theirs} at the source"

@@ -91,13 +91,13 @@ async def warnings(target: Side, history: History, selection: Selection, way: Wa
     if history.opening and (lacks_configs or await target.call(can_hide_topics)):
         found.append(
             "this login may not see all of the target's topics. If you promote a topic for a second time, "
-            "rewind the groups that wrote to it, because they may not be detected"
+            "rewind the groups that wrote to it, because this command may not detect them"
         )
     names = sorted(each for each in history.groups if not (selection.rewinds(each) or selection.keeps(each)))
     if names and not history.reopened:
         found.append(
-            f"there is no record of whether {some_names(history.opening)} had an earlier promotion here. If so, "
-            f"rewind any of these groups that wrote there"
+            f"there is no record of whether {some_names(history.opening)} had an earlier promotion here. If "
+            "there was one, rewind any of these groups that wrote to those topics"
             f"{f', with {REWIND_GROUP}' * (way is Way.CUT_OVER)}: {some_names(names)}"
         )
     elif names and way is not Way.CUT_OVER:
@@ -111,8 +111,8 @@ async def warnings(target: Side, history: History, selection: Selection, way: Wa
         else:
             found.append(
                 f"{cause}. Stop each group that wrote there, and reset it to its offsets at the earlier "
-                "promotion, or to a time before the first record that it read at the target. Use a command "
-                "below only if you know neither"
+                "promotion, or to a time before the first record that it read at the target. Use the "
+                "commands below only if you know neither those offsets nor that time"
             )
             found += [_full_reset(target, name, history.groups[name]) for name in names]
     return found
@@ -121,8 +121,8 @@ async def warnings(target: Side, history: History, selection: Selection, way: Wa
 def _full_reset(target: Side, group: str, offsets: Mapping[Place, int]) -> str:
     command = reset_to_beginning(target.cluster.commands, group, sorted({topic for topic, _ in offsets}))
     return (
-        f"the group {group} will reread up to {counted(sum(offsets.values()), 'record')} and duplicate all its "
-        f"remaining results if you run `{command}`"
+        f"the group {group} will reread up to {counted(sum(offsets.values()), 'record')} and duplicate any "
+        f"of its output that still exists if you run `{command}`"
     )
 
 

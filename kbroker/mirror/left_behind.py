@@ -52,7 +52,10 @@ def topics_of(groups: Collection[str], topics: Collection[str]) -> dict[str, tup
         owner = name if name.endswith(_OF_STREAMS) else ""
         while owner := owner.rpartition("-")[0]:
             if owner in groups:
-                found[name] = owner, "Kafka Streams loses the state or the records in it"
+                found[name] = (
+                    owner,
+                    "the Kafka Streams application will lose the state or records stored in this topic",
+                )
                 break
     if any(name.startswith("_") and not name.startswith("__") for name in topics):
         from kbroker.client.resending.receipts import topic_of  # it imports the readers of records

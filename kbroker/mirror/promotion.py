@@ -176,8 +176,8 @@ async def copy_and_open(mirror: Mirror) -> Promotion:
     names = sorted(closed - {each.name for each in copies})
     counts = await mirror.comparison.own_records([survey.copies[at] for at in names])
     earlier = [
-        f"the topic {name} is an earlier copy. To copy it again, delete it, "
-        f"{loss_of_deletion(counts.get(name))}. If it is in production at the target, pass --exclude instead"
+        f"the topic {name} is an earlier copy. If it is in production at the target, skip it with "
+        f"--exclude. Otherwise, to copy it again, delete it, {loss_of_deletion(counts.get(name))}"
         for name in names
     ]
     target = mirror.topics.target

@@ -179,8 +179,9 @@ class Report(NamedTuple):
                 for each in (REWIND_GROUP, KEEP_GROUP)
             )
             lines.append(
-                f"For a group whose input topics are kept, promote with {rewind} if its results at the target "
-                f"were deleted, so that it writes them again. Otherwise, promote with {keep}."
+                "For a group whose input topics are kept, check whether its output at the target was "
+                f"deleted. If so, promote with {rewind} to make the group write that output again. "
+                f"Otherwise, promote with {keep}."
             )
         return lines
 
@@ -317,7 +318,7 @@ def _after_promotion(name: str, facts: TopicFacts, extents: Sequence[Extent]) ->
         reason = (
             f"{change}. Stop its producers there. If {name} is in production at the target, skip it with "
             f"--exclude. Otherwise delete {name} at the target, {loss_of_deletion(count)}. Before you do, run "
-            "`kbroker mirror promote --dry-run` for advice on the topics that moved with it"
+            "`kbroker mirror promote --dry-run` for advice on the other topics in the same migration"
         )
         own = f"; only the target has up to {counted(count, 'record')}" if count else ""
         return TopicReport(name, state, lag, reason, summary=change + own)
@@ -333,7 +334,7 @@ def _after_promotion(name: str, facts: TopicFacts, extents: Sequence[Extent]) ->
         )
     if lag < 0 or facts.difference or any(each.lag for each in extents):
         return changed(
-            None, "the source has other records than the ones that were promoted", _all_records(facts)
+            None, "the source has other records in place of the ones that were promoted", _all_records(facts)
         )
     return TopicReport(name, state, 0, facts.error)
 

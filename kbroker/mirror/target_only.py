@@ -90,11 +90,13 @@ def group_report(
     costs = []
     if ahead_of:
         costs.append(
-            f"its offsets are ahead of the copy of {some_names(ahead_of)}, so results that it wrote there may be lost"
+            f"its offsets are ahead of the copy of {some_names(ahead_of)}, so the copy may be missing some "
+            "of the group's output"
         )
     if behind:
         costs.append(
-            f"its offsets are behind the transactions in {some_names(behind)}, so it may write results there twice"
+            f"its offsets are behind the transactions in {some_names(behind)}, so the group may write "
+            "duplicate output there"
         )
     return GroupReport(group, UNKNOWN, "; ".join(costs), max(0, now_ms - read_ms) // 1000, ahead_of, behind)
 

@@ -130,7 +130,7 @@ def _judge_copy(original: Topic | None, copy: Topic, detail: str) -> Verdict:
         return Verdict(Action.NONE, state, "" if original is None else original.problem or copy.problem)
     if mark.state is TopicState.FOLLOWING and mark.detail != detail:
         return Verdict(
-            Action.NONE, state, f"it belongs to `kbroker mirror {'copy' if mark.detail else 'follow'}`"
+            Action.NONE, state, f"it is managed by `kbroker mirror {'copy' if mark.detail else 'follow'}`"
         )
     if original is None:
         return Verdict(Action.NONE, state, _GONE, advises_deletion=True)
@@ -161,7 +161,7 @@ def _refusal_of_adoption(original: Topic, copy: Topic) -> Verdict | None:
     if not state_of(copy.configs).is_writable and copy.configs[RESTORE_SOURCE] != ADOPTED:
         return Verdict(Action.NONE, LEFT_OUT, "the target's topic is being restored")
     if copy.partitions > original.partitions:
-        reason = "the target's topic has more partitions. Delete or exclude it"
+        reason = "the target's topic has more partitions than the source's. Delete or exclude it"
         return Verdict(Action.NONE, LEFT_OUT, reason, advises_deletion=True)
     return Verdict(Action.NONE, LEFT_OUT, copy.problem) if copy.problem else None
 

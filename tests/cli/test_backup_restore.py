@@ -344,7 +344,10 @@ def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(bro
     broker.start()
     backup.point(backup.entry(batch_at(0, 50), topic_id=id))
     refuse_reads_of(backup, entry.extents[0].name)
-    assert "unfinished restore of another point" in restore("--id", uuid_text(TOPIC_ID), code=1).err
+    assert (
+        "unfinished restore from a different restore point"
+        in restore("--id", uuid_text(TOPIC_ID), code=1).err
+    )
 
     assert "resuming the restore of t" in restore("--suspend-retention").err
 
@@ -561,7 +564,7 @@ def test_leader_epochs_go_on_above_those_of_later_points_also_after_an_interrupt
     refuse_reads_of(backup, entry.extents[0].name)
     restore("--point", "1", code=1)
     refuse_reads_of(backup, None)
-    assert "unfinished restore of another point" in restore("--point", "2", code=1).err
+    assert "unfinished restore from a different restore point" in restore("--point", "2", code=1).err
 
     restore()
 

@@ -177,7 +177,9 @@ def test_a_topic_selects_its_writers_and_readers_and_a_mistyped_one_is_an_error(
     assert "mistyped" in cli(*LIST, "--topic", "mistyped", code=1).err
 
 
-@pytest.mark.parametrize("words", ["older than kbroker 0.21", "truncated the topics and groups of reader"])
+@pytest.mark.parametrize(
+    "words", ["older than kbroker 0.21", "lists only some of the topics and groups of reader"]
+)
 def test_missing_topics_are_a_warning_and_with_a_topic_an_error(cli, broker, topic, monkeypatch, words):
     if "older" in words:
         version = Connection.version

@@ -534,6 +534,6 @@ def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, mon
         fail_run(queue, 5, "-b", broker.bootstrap_servers)
         monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
         preview = [word for word in command if word != "--execute"]
-        assert "requires DESCRIBE_CONFIGS" in cli(*preview, code=1).err
+        assert "need DESCRIBE_CONFIGS" in cli(*preview, code=1).err
         set_acls(queue.producer, *(acl for acl, _ in rights), allow("DESCRIBE_CONFIGS", "GROUP", "jobs"))
         assert [["jobs", "sent-before", "2", "-"]] == cli(*preview).rows

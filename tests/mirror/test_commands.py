@@ -198,7 +198,8 @@ def test_a_copy_of_the_last_hour_opens_only_its_own_topics(old, new, mirror):
     ]
     assert [4, 1, 1] == [new.produce(each, "new")[0].offset for each in ("t", "idle", "taken")]
     assert (
-        "t is an earlier copy. To copy it again, delete it" in mirror("copy", "--topic", "t", code=1).stderr
+        "t is an earlier copy. If it is in production at the target, skip it with --exclude. "
+        "Otherwise, to copy it again, delete it" in mirror("copy", "--topic", "t", code=1).stderr
     )
 
 

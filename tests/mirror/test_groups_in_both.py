@@ -153,7 +153,10 @@ def test_the_jobs_behind_an_unfinished_one_count_in_both_clusters_and_are_rewoun
     assert "has advanced at the target" in mirror("promote").stderr
     finish_all_jobs_but(old, 2)
 
-    assert "at 2 with later records finished, and at 2 at the source" in mirror("promote", code=1).stderr
+    assert (
+        "at 2 (with some later records already processed), and at 2 at the source"
+        in mirror("promote", code=1).stderr
+    )
     mirror("promote", "--rewind-group", "g")
 
     assert 7 == share_lag(new)
@@ -272,7 +275,7 @@ def test_a_group_that_has_moved_and_is_further_only_in_an_added_partition_is_ref
     mirror("promote")
     commit(old, "g", 3)
 
-    assert "advanced in t-1, which only the target has" in mirror("promote", code=1).stderr
+    assert "advanced in t-1, which exists only at the target" in mirror("promote", code=1).stderr
     mirror("promote", "--keep-group", "g")
     mirror("promote")
 
@@ -285,9 +288,9 @@ def test_a_group_that_has_moved_and_is_further_only_in_a_topic_of_the_target_is_
     for broker in old, new:
         commit(broker, "g", 3)
 
-    assert "advanced in u-0, which only the target has" in mirror("promote", code=1).stderr
+    assert "advanced in u-0, which exists only at the target" in mirror("promote", code=1).stderr
     said = mirror("promote", "--exclude", "u").stderr
-    assert re.search("run in both clusters, in u .*again with --rewind-group g", said)
+    assert re.search("run in both clusters, in u, .*again with --rewind-group g", said)
     paste(mirror("promote", "--exclude", "u", "--rewind-group", "g", code=1))
     assert {("t", 0): 3, ("u", 0): 0} == new.committed_offsets("g")
 

@@ -169,7 +169,9 @@ def _show_losses(losses: Sequence[Row], commands: ClusterCommands) -> None:
         for command in filter(None, [*(each["restore_command"] for each in losses[:ROWS_MAX]), accept]):
             click.echo(f"  {printable(command)}")
         if any(each["restore_command"] for each in losses):
-            click.echo("You can restore for kbroker.bucket.keep.ms after the loss (one day by default).")
+            click.echo(
+                "Restore before kbroker.bucket.keep.ms (one day by default) has passed since the loss."
+            )
 
 
 def _section(table: Table, rows: Sequence[Row], *, rows_max: int | None = None) -> None:

@@ -54,7 +54,7 @@ BROKERS = Table(
     label="broker",
 )
 DEMOTED = Table(
-    "One row for each slow broker that has been demoted.",
+    "One row for each broker that has been demoted from leading partitions because it is slow.",
     Column("broker", "demoted broker", "The broker's id.", NUMBER),
     Column("reason", "reason", "Why the broker was demoted.", PROSE),
     under="demoted_brokers",
@@ -75,7 +75,7 @@ SATURATED = Table(
     json_field(
         "waiting_producers", "The number of producer connections that had to wait in the last few seconds."
     ),
-    json_field("waiting_leaders", "The leaders whose records had to wait for this disk."),
+    json_field("waiting_leaders", "The leaders from which replication was delayed by this disk."),
     json_field("slowed_for", "The lagging followers for which the broker is throttling its producers."),
     Column("reason", "reason", "What is waiting for the disk, and how to fix that.", PROSE),
     under="saturated_disks",
@@ -150,7 +150,7 @@ OBSTACLES = Table(
     label="stuck",
 )
 BACKUP = Table(
-    "One row, if the cluster has a backup.",
+    "The state of the backup. Shown only if the cluster has a backup.",
     Column("url", "backup", "The bucket's URL."),
     Column("point", "whole point", "The newest complete restore point.", NUMBER),
     json_field("point_time_ms", "The time of the restore point, in milliseconds since 1970."),
@@ -179,7 +179,7 @@ IGNORED_ENCRYPTION = Table(
 )
 _UNSEALED = Column("unsealed_bytes", "waiting", "Bytes of closed segments that are not tiered yet.", SIZE)
 TIERING = Table(
-    "One row, if the cluster has tiered records. Lost objects and stalls do not affect the exit status.",
+    "One row, if the cluster has tiered records. Lost objects and stalled uploads do not affect the exit status.",
     Column(
         "partition_count",
         "tiered partitions",
@@ -223,7 +223,12 @@ BORROWING = Table(
     "One row while tiered records are being copied from a previous bucket prefix, for example after a restore.",
     Column("urls", "still reads from", "The previous prefixes. They must not be deleted yet."),
     Column("bytes_left", "left", "Bytes left to copy.", SIZE),
-    Column("reason", "reason", "A warning, with the cause if the copy fails.", PROSE),
+    Column(
+        "reason",
+        "reason",
+        "A warning to keep the previous prefixes, and the error if copying is failing.",
+        PROSE,
+    ),
     under="borrowing",
     label="borrowing",
 )
@@ -249,7 +254,11 @@ LOSSES = Table(
     "One row for each topic with lost partitions. See docs/broker-down.md. Lost partitions do not affect "
     "the exit status.",
     Column("topic", "topic", "The topic's name."),
-    Column("partitions", "lost partitions", "The partitions whose only replica came back empty."),
+    Column(
+        "partitions",
+        "lost partitions",
+        "The partitions whose only replica was empty when its broker restarted.",
+    ),
     Column("broker", "broker", "The broker that hosted the lost replica.", NUMBER),
     Column("backup", "backup", "The backup state of the lost partitions."),
     Column(

@@ -84,7 +84,9 @@ def probe(bucket: Bucket, token: str, *, pages: bool = False) -> Generator[Findi
 def _verdict(unmet: dict[_Need, str]) -> Finding:
     if check := unmet.get(_Need.BACKUP):
         detail = "neither the backup nor tiering, with the current store and credentials"
-        return failed(_SUITS, detail, f"fix `{check}`, and run this command again for the later checks")
+        return failed(
+            _SUITS, detail, f"fix `{check}`, and run this command again to complete the remaining checks"
+        )
     if check := unmet.get(_Need.TIERING):
         return warning(_SUITS, "the backup, but not tiering", f"do not enable tiering until `{check}` passes")
     return ok(_SUITS, "the backup and tiering")
@@ -108,17 +110,25 @@ class _Objects:
         yield _Check("bucket create", backup, self._create, f"{self._bucket.url}/{self._small} is stored")
         yield _Check("bucket write", backup, self._write, f"an object of {LARGE_BYTES >> 20} MiB is stored")
         yield _Check(
-            "bucket create twice", backup, self._create_twice, "a second object of one name is refused"
+            "bucket create twice",
+            backup,
+            self._create_twice,
+            "a second object with the same name is rejected",
         )
-        yield _Check("bucket read", backup, self._read, "the objects and a part of each are as written")
         yield _Check(
-            "bucket ranges", backup, self._read_ranges, "ranges up to and across the end are as written"
+            "bucket read", backup, self._read, "full and partial reads return the bytes that were written"
+        )
+        yield _Check(
+            "bucket ranges",
+            backup,
+            self._read_ranges,
+            "range reads that reach or cross an object's end return the correct bytes",
         )
         yield _Check("bucket range beyond end", tiering, self._read_beyond, "such a range has no bytes")
         yield _Check("bucket missing key", tiering, self._read_absent, "the store reports it as missing")
         yield _Check("bucket list", backup, self._list, "the objects are listed with their sizes")
         yield _Check(
-            "bucket list after", backup, self._list_after, "a listing from a name on has the later ones"
+            "bucket list after", backup, self._list_after, "a listing can start after a given object name"
         )
         yield _Check("bucket overwrite", tiering, self._overwrite, "a damaged object can be replaced")
         if pages:
@@ -129,7 +139,7 @@ class _Objects:
                 "bucket delete several",
                 _Need.NONE,
                 self._delete_several,
-                "they are gone, and a missing one among them is no error",
+                "a bulk delete succeeds even if one of the objects does not exist",
             )
 
     def finding_of(self, check: _Check) -> Finding:
@@ -236,7 +246,7 @@ class _Objects:
         if lacking := self._sizes.keys() - dict(listed).keys():
             return f"the new object {min(lacking)} is not listed, so a restore could miss the newest restore point"
         if listed != sorted(self._sizes.items()):
-            return "an object is listed twice, or with another size, so it would count as damaged"
+            return "an object is listed twice, or with the wrong size, so it would count as damaged"
         return ""
 
     def _list_after(self) -> str:
@@ -248,7 +258,7 @@ class _Objects:
             ) from None
         if self._large not in names:
             return (
-                f"a listing after {self._small} is missing a later name, so a backup could miss another "
+                f"a listing that starts after {self._small} omits an object, so a backup could miss another "
                 "cluster's restore point"
             )
         return ""

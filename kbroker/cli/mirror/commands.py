@@ -96,7 +96,8 @@ def _copying(command: F) -> F:
         "since_ms",
         callback=_time_ms,
         metavar="TIME",
-        help="Start new copies at this time, such as 1h for an hour ago. Compacted topics are copied completely.",
+        help="When a topic is first copied, skip records older than this time, such as 1h for an hour ago. "
+        "Compacted topics are copied completely.",
     )
     replicas = click.option(
         "-r",
@@ -129,7 +130,9 @@ def mirror() -> None:
 @_selecting()
 @_copying
 @click.option(
-    "--once", is_flag=True, help="Exit at the source's current end offsets. The copies stay read-only."
+    "--once",
+    is_flag=True,
+    help="Copy up to the source's current end offsets, and then exit. The copies stay read-only.",
 )
 @click.option(
     "--metrics-port",
@@ -243,8 +246,8 @@ async def status(session: Session, origin: str | None, check: bool, **options: A
     "kept_groups",
     multiple=True,
     metavar="PATTERN",
-    help="Keep these groups' target offsets where they are ahead in already promoted topics, even if their "
-    "offsets have also changed at the source. Repeatable.",
+    help="In topics that are already promoted, keep these groups' offsets at the target if they are ahead "
+    "of the source. This applies even if the groups have also committed new offsets at the source. Repeatable.",
 )
 @click.option(
     "--dry-run",

@@ -91,8 +91,9 @@ def promotion(session: Session, result: Promotion, *, is_forced: bool = False) -
         for each in result.groups:
             if each.state == PROMOTED:
                 words = (
-                    f"the group {each.group} has advanced at the target, and keeps its offsets there. If you "
-                    f"have deleted its results there, promote again with {option_for(REWIND_GROUP, each.group)}"
+                    f"the group {each.group} has advanced at the target, and keeps its offsets there. If "
+                    "you have deleted the output that the group wrote there, promote again with "
+                    f"{option_for(REWIND_GROUP, each.group)}"
                 )
                 click.echo(printable(words), err=True)
             elif each.reason and each.state != FAILING:
@@ -106,7 +107,9 @@ def dry_run(session: Session, found: Assessment, obstacles: Sequence[str]) -> No
     rows = [_topic_row(each, found.scope.own_records.get(each.topic)) for each in found.report.topics]
     rows += [row for each in found.judgements for row in _group_rows(each)]
     if session.is_for_people:
-        click.echo("Topics show the records that only that side has. Groups show their offsets.")
+        click.echo(
+            "Topic rows count the records that exist in only one cluster. Group rows show the offset in each cluster."
+        )
     session.show(DRY_RUN, rows, beside={"obstacles": list(obstacles)})
 
 
@@ -163,8 +166,9 @@ def _unchecked(groups: Sequence[GroupReport]) -> None:
         if not each.is_checked and each.state != UNDECIDED:
             words = (
                 f"warning: the group {each.group} could not be checked. It is ahead at the target, and may "
-                "have moved at the source too. Either the promotion did not record the group, or the source "
-                "has dropped its offsets. If you have deleted its results at the target, rewind it. Otherwise, "
+                "also have consumed at the source. Either the promotion did not record the group, or the source "
+                "has dropped its offsets. If you have deleted the group's output at the target, rewind the "
+                "group. Otherwise, "
                 f"promote once with {option_for(KEEP_GROUP, each.group)}"
             )
             click.echo(printable(words), err=True)
@@ -183,6 +187,7 @@ def _cost(forced: Promotion) -> None:
 def _torn(torn: Sequence[Torn], verb: str) -> None:
     if torn:
         click.echo(
-            f"These open transactions {verb} aborted. They are torn if other partitions have their commit:"
+            f"These open transactions {verb} aborted. Any that are already committed in other partitions "
+            "lose their atomicity:"
         )
         show(TORN, [each._asdict() for each in torn])

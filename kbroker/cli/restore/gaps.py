@@ -10,7 +10,10 @@ GAPS = Table(
     "With --allow-partial, one row for each offset range that is missing from the backup.",
     Column("partition", "PARTITION", "The partition's number.", NUMBER),
     Column(
-        "range", "MISSING OFFSETS", "FIRST-LAST, or FIRST- if the end is missing.", forms=(TERMINAL, PIPE)
+        "range",
+        "MISSING OFFSETS",
+        "The missing offsets as FIRST-LAST, or as FIRST- if the gap extends to the end of the partition.",
+        forms=(TERMINAL, PIPE),
     ),
     json_field("first", "The first missing offset."),
     json_field("last", "The last missing offset."),

@@ -132,7 +132,8 @@ async def resumed(source: Source, wish: Wish, mark: str) -> Origin:
         or (wish.at_ms is not None and wish.at_ms < origin.point.summary.time_ms)
     ):
         raise Failure(
-            f"{wish.target} is an unfinished restore of another point or topic ({printable(mark)}), or its "
+            f"{wish.target} is an unfinished restore from a different restore point or topic "
+            f"({printable(mark)}), or its "
             "restore point no longer exists. To resume it, repeat the original command. To start over, "
             f"first run `{wish.on_target('topic delete')}`"
         )
@@ -150,7 +151,8 @@ def earlier_points_hint(origin: Origin, wish: Wish) -> list[str]:
     return [
         problem,
         f"List the restore points with `{listing}`.",
-        "To restore an earlier one, pass `--at TIME` or `--point NUMBER`, and an unused topic name with `--as NAME`.",
+        "To use an earlier restore point, pass `--at TIME` or `--point NUMBER`, and an unused topic name "
+        "with `--as NAME`.",
     ]
 
 
@@ -167,7 +169,8 @@ def _life_at_point(lives: list[Life], wish: Wish) -> Life:
             return life
     listing = command_line("backup", "list", wish.url, "--topic", wish.topic)
     raise Failure(
-        f"point {wish.point} does not exist or does not contain this topic. To list the points that "
+        f"restore point {wish.point} does not exist or does not contain this topic. To list the restore "
+        "points that "
         f"contain it, run `{listing}`"
     )
 

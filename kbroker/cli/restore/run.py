@@ -113,7 +113,9 @@ class _Restore:
         if not origin.point.summary.is_whole and (
             wish.allow_partial or goes_on
         ):  # else it is whole for this topic
-            notice(f"the point is partial, so transactions may be incomplete: {origin.point.summary.flaw}")
+            notice(
+                f"the restore point is partial, so transactions may be incomplete: {origin.point.summary.flaw}"
+            )
         if any(entry.is_left_out for entry in topic.entries):
             notice(
                 "the backup has no records of this topic, because the topic had remote.log.copy.disable=true"
@@ -123,8 +125,8 @@ class _Restore:
                 notice(line)
         for number, partitions in origin.lost_partitions().items():
             notice(
-                f"this point may be missing earlier records of {some(partitions)}, whose only replica came "
-                f"back empty. To restore the last point before that loss, pass --point {number}"
+                f"this restore point may be missing earlier records of {some(partitions)}, whose only replica came "
+                f"back empty. To use the last restore point before that loss, pass --point {number}"
             )
         offsets = await self._saved_offsets() if wish.offsets else {}
         target = there if there is not None and goes_on else await targets.create(cluster, origin, wish)

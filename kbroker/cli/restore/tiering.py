@@ -46,7 +46,8 @@ def refusal(why: str, origin: Origin, wish: Wish) -> Failure:
     """Return the failure for a cluster that does not tier the topic."""
     topic = origin.topic
     return Failure(
-        f"{topic.name} is tiered, and this cluster cannot tier it. {why}\n  Or keep all "
-        f"{size_text(topic.data_bytes)} on the brokers' disks, once for each replica:\n    "
+        f"{topic.name} is tiered, and this cluster cannot tier it. {why}\n  Alternatively, restore it "
+        f"without tiering, which stores all {size_text(topic.data_bytes)} on the brokers' disks, once for "
+        "each replica:\n    "
         f"{replace(wish, untiered=True).command(topic.id, wish.target)}"
     )

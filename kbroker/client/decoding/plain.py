@@ -65,4 +65,4 @@ def _wanted(format: str) -> str:
     return {
         "hex": "two digits for each byte, as in 00 ff 1a",
         "uuid": "32 hexadecimal digits, with or without dashes",
-    }.get(format, "a number in its range, as in 1234.5")
+    }.get(format, "a number within the type's range, as in 1234.5")

@@ -21,17 +21,18 @@ _EXPLANATIONS = {
         "the original is gone or damaged, and the dead letter has no copy. To include copies in future dead "
         "letters, set errors.deadletterqueue.copy.record.enable=true on the group"
     ),
-    Outcome.ONLY_COPY: "the original is gone, and only originals were requested",
+    Outcome.ONLY_COPY: "the original record no longer exists, and you chose not to send the dead letter's copy",
     Outcome.NEWER: (
-        "the record at this offset is newer than its dead letter, so the topic may have been recreated. If the "
-        "producer's clock is ahead instead, send it with --force"
+        "the record at this offset is newer than its dead letter, so the topic may have been recreated. If "
+        "the cause is a producer clock that runs ahead, use --force to send the record"
     ),
     Outcome.UNCOMMITTED: (
-        "the original's transaction was aborted, or an open transaction hides its outcome. Use --force to send "
-        "it as a committed record"
+        "the original's transaction was aborted, or its outcome is unknown because a transaction is still "
+        "open. Use --force to send the job as a committed record"
     ),
     Outcome.IN_DOUBT: (
-        "an interrupted run may have sent it, and the records that would confirm this were deleted. Use "
+        "an interrupted run may already have sent this job, and the records that would confirm this were "
+        "deleted. Use "
         "--force to send it, perhaps a second time"
     ),
     Outcome.COMPACTED: (

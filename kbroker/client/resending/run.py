@@ -190,8 +190,8 @@ class Run:
                 raise
             raise KafkaError(
                 error.code,
-                f"a run was interrupted, and whether {self._group} received its jobs depends on the group's "
-                "share.isolation.level. Reading that config requires DESCRIBE_CONFIGS",
+                f"you need DESCRIBE_CONFIGS on the group {self._group} to read its share.isolation.level. "
+                "That config determines whether the group received the jobs from an interrupted run",
             ) from None
         return {} if level.value == "read_committed" else written
 
