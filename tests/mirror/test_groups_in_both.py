@@ -247,7 +247,7 @@ def test_a_rewind_goes_to_the_start_where_the_source_has_no_offset(old, new, mir
     commit(old, "g", 3)
     if is_deleted:
         run(new, "topic", "delete-records", "u", "--before", 3, "--yes")
-        assert "misses 3 offsets" in mirror("promote", "--rewind-group", "g", code=1).stderr
+        assert "would miss 3 offsets" in mirror("promote", "--rewind-group", "g", code=1).stderr
     else:
         mirror("promote", "--rewind-group", "g")
         assert {("t", 0): 3, ("u", 0): 0} == new.committed_offsets("g")
@@ -262,7 +262,7 @@ def test_a_group_that_is_reset_by_hand_to_deleted_records_is_refused_if_it_has_m
         commit(broker, "g", 3)
 
     for options in [], ["--topic", "results", "--rewind-group", "g"]:
-        assert "misses 3 offsets" in mirror("promote", *options, code=1).stderr
+        assert "would miss 3 offsets" in mirror("promote", *options, code=1).stderr
     mirror("promote", "--keep-group", "g")
     mirror("promote")
 
