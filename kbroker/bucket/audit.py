@@ -131,7 +131,9 @@ class Auditor:
             yield from self.compare(self._points.newest)
         if self._lost.problem:
             kind = ObjectMissing if self._lost.needs_operator else BucketUnavailable
-            raise kind(f"the point is stored, but {self._lost.problem}. Do not delete any former prefix")
+            raise kind(
+                f"the restore point is stored, but {self._lost.problem}. Do not delete any former prefix"
+            )
 
     def _ended(self, error: BaseException | None) -> None:
         waiting, self._waiting, self._job = self._waiting, [], None

@@ -141,8 +141,9 @@ class Borrower:
                 )
             if done.refused_earlier:
                 raise BucketRefused(
-                    f"Only earlier restore points need them ({done.refused_earlier}). Grant the brokers read "
-                    "access to the former prefix, or wait until those points expire (kbroker.bucket.keep.ms)"
+                    f"Only earlier restore points need these records ({done.refused_earlier}). Grant the "
+                    "brokers read access to the former prefix, or wait until those points expire "
+                    "(kbroker.bucket.keep.ms)"
                 )
             if not done.has_copied:
                 if (yield partial(self._context.cluster.propose_as_leader, command)):

@@ -38,7 +38,10 @@ _KEYS_FROM = {
     "az": "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY, or the machine's identity",
 }
 _IDENTITY_FIXES = {
-    "s3": "check that the role exists, and that this machine or the pod's service account may assume it",
+    "s3": (
+        "check that the role exists, and that this machine or the pod's service account is allowed to "
+        "assume it"
+    ),
     "gs": (
         "check that the Google service account exists, and that Workload Identity binds the pod's service "
         "account to it"
@@ -46,9 +49,14 @@ _IDENTITY_FIXES = {
     "az": "check that the identity of AZURE_CLIENT_ID exists, and that it is assigned to this machine or pod",
 }
 _KMS_RIGHTS = {
-    "s3": "the brokers' role has kms:GenerateDataKey and kms:Decrypt on it",
-    "gs": "the project's Cloud Storage service agent has roles/cloudkms.cryptoKeyEncrypterDecrypter on it",
-    "az": "the storage account's identity may get, wrap and unwrap it in Key Vault",
+    "s3": "the brokers' role has kms:GenerateDataKey and kms:Decrypt on the key",
+    "gs": (
+        "the project's Cloud Storage service agent has roles/cloudkms.cryptoKeyEncrypterDecrypter on the key"
+    ),
+    "az": (
+        "the storage account's identity has the Get, Wrap Key and Unwrap Key permissions on the key in Key "
+        "Vault"
+    ),
 }
 _OFFLINE_CODES = ("InvalidObjectState", "BlobArchived", "BlobBeingRehydrated")
 # These codes ask for patience, whatever their status.
@@ -327,7 +335,10 @@ class ErrorNames:
         if status == "413" or code == "EntityTooLarge":
             return "an object is too large", "configure the store and any proxy to accept requests of 16 MiB"
         if status == "400" and operation is Operation.LIST:  # not every store can begin at a name
-            return "the store refuses this listing", "check the endpoint, and see the store's log"
+            return (
+                "the store rejected a request to list objects",
+                "check the endpoint, and see the store's log",
+            )
         is_conditional = operation is Operation.CREATE
         if (
             status in ("405", "501")
@@ -336,7 +347,10 @@ class ErrorNames:
         ):
             fix = "use another store, or a later version of this one"
             if is_conditional:
-                fix = f"they keep two clusters from overwriting each other's points, so {fix}"
+                fix = (
+                    "kbroker needs conditional writes to keep two clusters from overwriting each other's "
+                    f"restore points, so {fix}"
+                )
             elif operation is Operation.DELETE and scheme == "s3":
                 fix = f"set AWS_DISABLE_BULK_DELETE=true, or {fix}"
             return f"the store does not support these {operation.value}", fix

@@ -264,7 +264,7 @@ def _summary_in(name: str, data: memoryview) -> tuple[Summary, memoryview]:
     section, rest = _next_section(name, _after_head(name, data, _POINT_MAGIC))
     summary = _decode(name, section, _summary_decoder)
     if summary.number != point_number(name):
-        raise ObjectDamaged(f"{name} contains point {summary.number}. It may have been renamed")
+        raise ObjectDamaged(f"{name} contains restore point {summary.number}. It may have been renamed")
     return summary, rest
 
 

@@ -76,15 +76,15 @@ def _stages(context: BackupContext, scheduler: BackupScheduler) -> Iterator[tupl
         known = lost.problem and f". At the last check, {lost.problem}"
         yield (
             auditor.request,
-            f"the point is stored, but its objects are still being checked. Try again{known}",
+            f"the restore point is stored, but its objects are still being checked. Try again{known}",
         )
         auditor.forget_result()
         if not auditor.is_point_broken and repairs == (auditor.broken_logs, lost.seal_count):
             return
     raise KafkaError(
         ErrorCode.KAFKA_STORAGE_ERROR,
-        f"objects are missing under {context.bucket.url} again after each upload, and the log of broker "
-        f"{context.settings.node_id} lists them. Use the same mount or endpoint on all brokers, and "
+        f"objects are missing under {context.bucket.url} even though they were uploaded again. The log of "
+        f"broker {context.settings.node_id} lists them. Use the same mount or endpoint on all brokers, and "
         f"{DELETIONS_HINT}",
     )
 

@@ -82,14 +82,17 @@ class OwnPoints:
         """Find the newest point in the bucket, and adopt it if a former controller could not."""
         # Rule L10. A drill has the original's tokens, and two URLs may name one place.
         if is_drill(self._state.parts.ids.lineage):
-            raise ForeignPrefix("this cluster is a drill, which writes no backup. Remove kbroker.bucket.url")
+            raise ForeignPrefix(
+                "this cluster is a drill (a test restore), so it cannot write backups. Remove "
+                "kbroker.bucket.url"
+            )
         yield self._cluster.barrier
         adopted, url = self._state.backup.newest, self._bucket.url
         if url in self._state.backup.closed:
             raise ForeignPrefix(
-                f"{url} is from before `kbroker recover`, so nothing is written or deleted there. Set "
-                f"kbroker.bucket.url to a new, empty prefix on every broker. Do not empty {url}, because the "
-                "only copy of tiered records may be there"
+                f"{url} was in use before `kbroker recover` was run, so nothing is written or deleted "
+                f"there. Set kbroker.bucket.url to a new, empty prefix on every broker. Do not empty {url}, "
+                "because the only copy of tiered records may be there"
             )
         is_change = url != self._state.backup.url and self._context.has_guards
         if is_change:
@@ -176,9 +179,9 @@ class OwnPoints:
         if first := next(iter(manifests.values()), None):
             lacking = f"the tiered records, such as offsets {first.start}-{first.end - 1} of {self._name_of(first.key)}"
         raise EmptiedPrefix(
-            f"{self._bucket.url} is missing the last restore point and {lacking}, so nothing is backed up or "
-            "sealed there. Mount its volume, or put its objects back, and do not delete any former prefix. "
-            "If the objects are permanently lost, set kbroker.bucket.url to a new prefix"
+            f"{self._bucket.url} is missing the last restore point and {lacking}, so nothing is backed up "
+            "or tiered there. Mount its volume, or put its objects back, and do not delete any former "
+            "prefix. If the objects are permanently lost, set kbroker.bucket.url to a new prefix"
         )
 
     def _is_emptied(self, manifests: list[str]) -> Steps[bool]:
@@ -253,8 +256,8 @@ class OwnPoints:
         is_twin = same_cluster_id(summary.cluster_id, self._state.cluster_id)
         writer = "a copy or an earlier state of this cluster" if is_twin else f"cluster {summary.cluster_id}"
         return ForeignPrefix(
-            f"{self._bucket.url} is used by {writer}, which wrote point {summary.number}. If it is the "
-            "backup of your lost cluster, restore from it on empty directories. Otherwise, set "
+            f"{self._bucket.url} is used by {writer}, which wrote restore point {summary.number}. If it is "
+            "the backup of your lost cluster, restore from it on empty directories. Otherwise, set "
             f"kbroker.bucket.url to an empty prefix{self._archives_hint(point)}"
         )
 
@@ -274,10 +277,11 @@ class OwnPoints:
             if same_cluster_id(summary.cluster_id, state.cluster_id) and summary.number > state.backup.newest:
                 hint += (
                     ". If these disks are an older copy, stop the brokers and run `kbroker recover` first. "
-                    "If they are the original, stop the copy now and then change the prefix. Once the copy "
-                    "has run for its kbroker.bucket.keep.ms, its sweep can make this cluster's tiered "
-                    f"records unreadable, and only `kbroker recover --bucket {own}` can then restore the "
-                    "copy's version of them"
+                    "If they are the original, stop the copied cluster now and then change the prefix. "
+                    "Once the copied cluster has run for longer than its kbroker.bucket.keep.ms, it can "
+                    "delete objects that contain this cluster's tiered records. After that, you can only "
+                    "restore the copied cluster's version of those records, with `kbroker recover --bucket "
+                    f"{own}`"
                 )
         if listed := " and ".join(filter(None, dict.fromkeys(urls))):
             hint += f". Do not empty {listed}, because the only copy of tiered records may be there"

@@ -38,7 +38,7 @@ def await_agreement(context: BackupContext) -> Steps[None]:
         responses: dict[BrokerId, Noted | None] = yield context.call_all(COMPARE_URL, asked)
         refusals = {int(broker): each.refusal for broker, each in responses.items() if each is not None}
         if (odd := objector(refusals, needs_all=needs_all)) is not None:
-            raise BucketRefused(f"{effect}, and nothing is backed up or sealed: broker {odd} {refusals[odd]}")
+            raise BucketRefused(f"{effect}, and nothing is backed up or tiered: broker {odd} {refusals[odd]}")
         live = state.unfenced if needs_all else ()
         silent = awaited(refusals, live=live, voters=context.cluster.status.voter_ids)
         if not silent:

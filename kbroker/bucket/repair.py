@@ -42,7 +42,10 @@ def put_back(
 
 def _store(bucket: Bucket, blocks: list[Extent], data: memoryview) -> None:
     if blocks[0].at:
-        raise Unreadable("the object began with records that the archive does not list")
+        raise Unreadable(
+            "the object cannot be rebuilt because its first records are not listed in the partition's "
+            "tiered storage manifest"
+        )
     for block in blocks:
         layout.check(block, data[block.at : block.at + block.size])
     if not has_object(bucket, blocks[0].name, len(data)):  # an operator may have been faster

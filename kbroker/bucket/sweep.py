@@ -193,7 +193,10 @@ class Sweep:
                 "bucket swept", points=points, objects=self._objects, bytes=self._bytes, oldest_point=floor
             )
         if isinstance(self._failure, ObjectProtected):
-            fix = "raise kbroker.bucket.keep.ms above the time for which the store protects objects"
+            fix = (
+                "raise kbroker.bucket.keep.ms above the retention period during which the store protects "
+                "objects from deletion"
+            )
             raise ObjectProtected(f"{self._failure}: {fix}")
         if self._failure is not None:
             raise self._failure

@@ -49,10 +49,11 @@ def _way_back(lost: LostPartition, topic: str, copy: str, state: ClusterState) -
         return "the cluster had no restore point", ""
     if not state.backup.may_have(lost.url, lost.point):
         return (
-            f"point {lost.point} was the last before the loss, and is older than kbroker.bucket.keep.ms",
+            f"restore point {lost.point} was the last before the loss, and is older than "
+            "kbroker.bucket.keep.ms",
             "",
         )
-    last = f"point {lost.point} is the last before the loss"
+    last = f"restore point {lost.point} is the last before the loss"
     if topic in INTERNAL_TOPICS:
         return f"{last}, but an internal topic can only be restored with the entire cluster", ""
     options = ["--topic", topic, "--point", str(lost.point), "--as", copy]

@@ -51,7 +51,7 @@ def wait_for_records(state: StateView, partition: PartitionState) -> list[int]:
 def end_of_wait(awaited: Sequence[int]) -> str:
     """Return the ways to end the wait for these brokers."""
     return (
-        f"start broker {' or '.join(map(str, awaited))}, on an empty directory if its disk is lost. "
+        f"start broker {' or '.join(map(str, awaited))} (on an empty data directory if its disk is lost). "
         "Alternatively, accept the loss of its records with unclean.leader.election.enable=true and "
         "`kbroker cluster elect-leaders --unclean`"
     )

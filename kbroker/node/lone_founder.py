@@ -62,9 +62,9 @@ def why_stopped(own: Founder, folder: str, *, node_id: int, caller: int, cluster
     keep = f"If this broker has the data to keep, do not delete anything. Stop broker {caller}, and restart this broker"
     if same_cluster_id(cluster_id, own.cluster_id):
         return (
-            f"{folder} contains a log that this broker created on its own, but {calls}. {keep}. Otherwise "
-            "remove that folder so that this broker joins the others. If clients have written to it in the "
-            "meantime, start it on an empty data directory instead"
+            f"{folder} contains a log that this broker created on its own, but {calls}. {keep}. Otherwise, "
+            "if clients have written to this broker in the meantime, start it on an empty data directory. "
+            "If no client has, remove that folder so that this broker joins the others"
         )
     return (
         f"this broker created cluster {own.cluster_id} on its own and has stored data in it, but {calls}. "

@@ -119,10 +119,10 @@ class Registration:
             raise StartError(sentence_of(displacing(self._settings.node_id)))
         if kind is Kind.OTHER_HISTORY:
             raise StartError(
-                f"the partitions in {directory.path} come from a recovery or restore that is not part of "
-                "this cluster's history, and would be mixed with its records. Start this broker on an empty "
-                "data directory. If no client has written to that other history, remove the line "
-                f"{HISTORY_ID} from {META_FILE} instead"
+                f"the partitions in {directory.path} come from a recovery or restore that this cluster did "
+                "not take part in, and their records would be mixed with this cluster's. Start this broker "
+                "on an empty data directory. If no client has written to the cluster created by that "
+                f"recovery or restore, remove the line {HISTORY_ID} from {META_FILE} instead"
             )
         if kind is Kind.REMOVED:
             logger.warning(

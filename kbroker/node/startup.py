@@ -148,9 +148,9 @@ async def open_partitions(services: Services, folders: dict[TopicPartition, UUID
     _open_lost_from_journal(services)
     if directory.unsaved_losses and not await checkpointed(directory, directory.unsaved_losses):
         raise StartError(
-            f"{directory.unsaved_losses[0].tp} has lost records, and the recovery points that keep their "
-            "offsets from being used again cannot be saved. Free some space, or fix the error logged above, "
-            "then restart the broker"
+            f"{directory.unsaved_losses[0].tp} has lost records, and the recovery points cannot be saved. "
+            "The broker needs this checkpoint to avoid reusing the lost offsets. Free some space, or fix "
+            "the error logged above, then restart the broker"
         )
     directory.finish_recovery()
 
@@ -178,9 +178,17 @@ def _give_up_moved(directory: LogDirectory, tp: TopicPartition, leader_epoch: in
     except (OSError, ValueError, IndexError):
         last_epoch = NO_EPOCH
     if is_before_gap(last_epoch, leader_epoch):
-        directory.put_aside(tp, "its replica is elsewhere after a recovery or an unclean election")
+        directory.put_aside(
+            tp, "the replica is assigned to another broker after a recovery or an unclean election"
+        )
     elif loss is not None and _may_have_below(directory, tp, loss.end):
-        directory.put_aside(tp, "its replica is elsewhere, but it may have records that the bucket has lost")
+        directory.put_aside(
+            tp,
+            (
+                "the replica was moved to another broker, but this folder may contain records that are missing "
+                "from the bucket"
+            ),
+        )
     else:
         logger.info("folder of a replica that was moved away removed", partition=str(tp))
         directory.delete(tp)

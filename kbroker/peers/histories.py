@@ -22,8 +22,8 @@ _REPLACED_CURE = (
     "recovered cluster"
 )
 _RIVAL_CURE = (
-    "the histories cannot be merged. Choose one, stop the brokers that have the other history, and restart "
-    "them with empty data directories. See docs/recovery.md#two-histories-run"
+    "diverged metadata logs cannot be merged. Choose the log to keep, stop the brokers that have the other "
+    "log, and restart them with empty data directories. See docs/recovery.md#two-histories-run"
 )
 
 
@@ -77,8 +77,8 @@ class Histories:
                 return _replaced(peer, self.own)
             case Relation.RIVAL:  # rule L7
                 why = (
-                    f"brokers {peer} and {self._node_id} have two different histories of the cluster, and "
-                    "neither replaces the other"
+                    f"brokers {peer} and {self._node_id} have metadata logs that diverged in a recovery or "
+                    "restore, and neither log supersedes the other"
                 )
                 return Refusal(Kind.HISTORY, why, _RIVAL_CURE, history=self.own)
         return None

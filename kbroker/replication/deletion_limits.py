@@ -36,16 +36,16 @@ if TYPE_CHECKING:
 class Held(Enum):
     """A reason why records may not go, as messages name it."""
 
-    SPARED = "in topics that are exempt from the option"
+    SPARED = "in topics that are exempt from kbroker.retention.disk.percent"
     TIERED = "in tiered topics"
     YOUNG = "younger than kbroker.retention.disk.min.age.ms"
     NOT_BACKED_UP = "not backed up yet"
     UNDECIDED = "behind an open transaction, or not committed"
-    NO_LEADER = "in partitions whose leader is missing or has refused"
+    NO_LEADER = "in partitions whose leader is missing or has refused the deletion"
     FOLLOWER = "in follower replicas, which delete records only when their leader does"
     READ_ONLY = "in topics that are being restored or mirrored"
     UNSEALED = "not sealed"
-    LOST = "in or after offsets that the bucket has lost"
+    LOST = "at or after offsets that are missing from the bucket"
 
 
 class Replica(NamedTuple):

@@ -13,8 +13,8 @@ COPIED_AGAIN = (
 )
 SILENT_BROKER = "a broker has not reported whether it keeps tiered records on this volume. See its log"
 ABSENT_BROKER = (
-    "broker {} is down, and the other files on this volume may be its tiered logs, for which no records are "
-    "deleted. Start or remove that broker, or enlarge the disk"
+    "broker {} is down, and the other files on this volume may be its tiered logs. No records are deleted "
+    "to make room for tiered logs. Start or remove that broker, or enlarge the disk"
 )
 NOT_SEALED = (
     "records of tiered topics are kept until they are uploaded, but the bucket is down or too slow, or a "
@@ -26,15 +26,15 @@ _BY_VERDICT = {
         "that is using the space. The broker periodically retries by deleting a single segment"
     ),
     Verdict.OTHERS: (
-        f"space that is not used by records counts only after {LASTING_SECONDS:.0f} s, because it may be "
-        "temporary (other files, the journal, a smaller pool, or xfs preallocation for segments). Records "
-        "are deleted after this delay, which a restart resets. If this repeats on xfs, mount it with "
-        "allocsize=64k"
+        "the disk is over its limit because of something other than records (other files, the journal, a "
+        "storage pool that shrank, or xfs preallocation for segments). This may be temporary, so records "
+        f"are deleted only after {LASTING_SECONDS:.0f} s. Restarting the broker resets this delay. If this "
+        "repeats on xfs, mount it with allocsize=64k"
     ),
     Verdict.TOO_LARGE: (
         "the oldest segment is much larger than the space to be freed, and cannot be partly deleted. It is "
-        "kept until half of the space above the limit is in use. Enlarge the disk to keep the segment, or "
-        "free it now with `kbroker topic delete-records`"
+        "kept until disk usage is halfway between the limit and a full disk. Enlarge the disk to keep the "
+        "segment, or free it now with `kbroker topic delete-records`"
     ),
     Verdict.AWAITS_SPACE: "the space from the last deletion has not been released yet",
 }
@@ -51,7 +51,7 @@ def reason(verdict: Verdict, feedback: Feedback, found: Deletable, percent: floa
     largest = sorted(parts.items(), key=lambda each: -each[1])
     rest = "; ".join(f"{size_text(size)} {where}" for where, size in largest if size > 0)
     return (
-        f"too few records can be deleted, so all are kept: {size_text(feedback.missing_bytes(percent))} must "
-        f"be freed, but only {size_text(found.size_bytes)} can be. The rest: {rest}. Free that space, "
-        "enlarge the disk, or raise kbroker.retention.disk.percent"
+        f"too few records can be deleted, so all are kept: {size_text(feedback.missing_bytes(percent))} "
+        f"must be freed, but only {size_text(found.size_bytes)} can be. Data that cannot be deleted: "
+        f"{rest}. Free that space, enlarge the disk, or raise kbroker.retention.disk.percent"
     )

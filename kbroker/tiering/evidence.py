@@ -163,7 +163,11 @@ class Evidence:
         if self._clock.monotonic() >= last.until or (last.problem and last.token != self._state.backup.token):
             yield self._join_check
         is_recent = self._clock.monotonic() < self._last.until
-        problem = self._last.problem or ("" if is_recent else "the last check of the prefix is too old")
+        problem = self._last.problem or (
+            ""
+            if is_recent
+            else "the broker has not recently verified that the bucket prefix belongs to this cluster"
+        )
         return OffloadHold(problem, is_shared=True) if problem else None
 
     def _join_check(self, resume: Resume) -> None:
@@ -203,10 +207,10 @@ class Evidence:
         if newest is None:
             return f"{progress.url} is missing restore point {progress.newest}"
         if newest.token != progress.token:
-            return f"point {newest.number} at {progress.url} was not written by this cluster"
+            return f"restore point {newest.number} at {progress.url} was not written by this cluster"
         if following is None or self._state.backup.is_own(following.number, following.token):
             return ""
-        return f"point {following.number} at {progress.url} was not written by this cluster"
+        return f"restore point {following.number} at {progress.url} was not written by this cluster"
 
 
 def _summaries(store: ArchiveStore, progress: BackupProgress) -> list[Summary | None]:

@@ -77,8 +77,8 @@ class PointEnds:
             return ""
         why = self._problem or _NO_RESPONSE
         return (
-            "its log is missing records, and the leader must read the last restore point to continue after "
-            f"them: {why}. To fix this, {HINT}"
+            "its log is missing records, and the leader must read the last restore point to avoid reusing "
+            f"their offsets: {why}. To fix this, {HINT}"
         )
 
     def give_up(self, keys: Collection[Key]) -> Steps[None]:

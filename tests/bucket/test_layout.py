@@ -58,7 +58,7 @@ def test_every_flipped_bit_and_every_other_length_of_a_point_is_damage():
 
 
 def test_a_point_under_another_number_is_refused():
-    with pytest.raises(ObjectDamaged, match="contains point 7"):
+    with pytest.raises(ObjectDamaged, match="contains restore point 7"):
         layout.decode_summary(layout.point_name(8), RELEASED_POINT)
 
 

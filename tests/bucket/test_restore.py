@@ -115,7 +115,7 @@ def test_an_own_bucket_with_a_damaged_point_or_out_of_reach_lets_no_restore_begi
 
     assert f"{own.url} has point 7, which" in refusal(restored(kbroker_bucket_url=own.url))
     unmounted = refusal(restored(kbroker_bucket_url=(tmp_path / "unmounted/own").as_uri()))
-    assert re.search("until kbroker.bucket.url is known to contain no newer points: .*mount", unmounted)
+    assert re.search("kbroker.bucket.url could not be checked for newer restore points: .*mount", unmounted)
 
 
 def test_an_interrupted_restore_goes_on_whatever_the_own_bucket_holds(backup, restored, tmp_path):
@@ -254,7 +254,7 @@ def test_the_newest_whole_point_up_to_a_time_is_chosen():
 def test_a_partial_point_is_restored_only_on_request(backup, restored):
     backup.point(backup.entry(batch_at(0)), flaw="broker 1 was away")
 
-    assert re.search("no complete point.*broker 1 was away.*--allow-partial", refusal(restored()))
+    assert re.search("no complete restore point.*broker 1 was away.*--allow-partial", refusal(restored()))
 
     with restored(kbroker_restore_partial_enable=True) as broker:
         assert [0] == offsets(broker)

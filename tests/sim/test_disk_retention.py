@@ -365,7 +365,7 @@ def test_a_broker_tells_why_it_stays_above_its_share_until_it_is_below():
     with loaded(options={MIN_AGE: "20000"}) as sim:
         exceed(sim[0], 3)
         sim.run(5)
-        assert "0 B can be. The rest: 1.9 MiB younger than" in why_above(sim, sim[0])
+        assert "0 B can be. Data that cannot be deleted: 1.9 MiB younger than" in why_above(sim, sim[0])
 
         sim.run(25)
 

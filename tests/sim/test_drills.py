@@ -90,7 +90,7 @@ def test_a_drill_with_the_url_of_the_original_neither_writes_nor_sweeps(living, 
     sim.stop(*drill)
 
     assert before == sim.store.objects
-    assert drill[0].lines("this cluster is a drill, which writes no backup")
+    assert drill[0].lines("this cluster is a drill (a test restore), so it cannot write backups")
 
 
 def test_a_drill_drops_the_configs_of_single_brokers(living):

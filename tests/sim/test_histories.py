@@ -243,7 +243,7 @@ def test_two_recovered_directories_go_on_without_a_link_and_report_each_other(ri
 
     for own, other in (0, 1), (1, 0):
         assert [(other, False)] == others_of(sim, sim[own])
-        assert "neither replaces the other" in sim[own].lines("link between brokers refused")[0]
+        assert "neither log supersedes the other" in sim[own].lines("link between brokers refused")[0]
         assert [own] == list(sim[own].state.unfenced)
     sim.stop(sim[1])
     sim.run(31)

@@ -107,7 +107,7 @@ def test_a_broker_whose_replica_was_moved_away_keeps_its_folder_for_a_known_loss
 
         sim.start(sim[2])
 
-        assert is_known == bool(sim[2].lines("it may have records that the bucket has lost"))
+        assert is_known == bool(sim[2].lines("may contain records that are missing from the bucket"))
         assert is_known != bool(sim[2].lines("moved away removed"))
 
 

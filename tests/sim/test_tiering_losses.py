@@ -176,7 +176,7 @@ def test_an_empty_folder_in_place_of_the_bucket_gets_nothing_until_the_bucket_is
         real = dict(sim.store.objects)
         sim.store.objects.clear()
         write(sim, *numbered(20, 10))
-        assert "offsets 0-8 of t-0, so nothing is backed up or sealed" in ask(sim).error_message
+        assert "offsets 0-8 of t-0, so nothing is backed up or tiered" in ask(sim).error_message
 
         (controller := sim.controller()).kill()
         sim.start(controller)

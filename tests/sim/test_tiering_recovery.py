@@ -80,7 +80,7 @@ def test_an_old_copy_that_starts_as_it_is_names_the_recovery():
         restart(sim, URL)
 
         assert "run `kbroker recover` first" in ask(sim).error_message
-        assert "stop the copy now" in status(sim).problem
+        assert "stop the copied cluster now" in status(sim).problem
         assert "keep.ms" in status(sim).problem
 
 

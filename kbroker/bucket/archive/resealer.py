@@ -109,7 +109,9 @@ class Resealer:
         position = max(end_position - sum(each.size for each in found), 0)
         blocks = yield from self._sealer.completed(found, due, position)
         if min(reached, due.entry.end) < end or due.partition.log.start > base:
-            raise BucketUnavailable(f"the log changed while offsets {base}-{end - 1} were being sealed again")
+            raise BucketUnavailable(
+                f"the log changed while offsets {base}-{end - 1} were being uploaded to tiered storage again"
+            )
         return blocks, runs
 
     def _is_lost(self, part: Block | BlockIndex) -> bool:

@@ -73,7 +73,8 @@ def state_of(point: Point) -> Snapshot:
         saved = None
     if saved is None or saved.level_in_use > features.LEVEL:
         raise BucketRefused(
-            f"point {summary.number} needs a newer version of kbroker. Use version {summary.kbroker_version}"
+            f"restore point {summary.number} needs a newer version of kbroker. Use version "
+            f"{summary.kbroker_version}"
         )
     counts = {topic_id: len(entries) for _, topic_id, entries in saved.topics}
     names = {name for name, _, _ in saved.topics}
@@ -157,7 +158,7 @@ def choose(
         elif damage is not None and at_ms is None and not allow_partial:
             raise BucketRefused(
                 f"{bucket.url}: {damage}. Pass --at {time_text(found.time_ms)} or --allow-partial to use an "
-                "earlier point"
+                "earlier restore point"
             )
         else:
             return Choice(found, passed_over)
@@ -165,7 +166,8 @@ def choose(
     why = f" ({passed_over[0]})" if passed_over else ""
     if not passed_over and isinstance(oldest := summary_of(numbers[0]), Summary):
         why = f" (the oldest is from {time_text(oldest.time_ms)})"
-    fix = ". Pass --allow-partial to use a partial point" if has_partial else ""
+    fix = ". Pass --allow-partial to use a partial restore point" if has_partial else ""
     raise BucketRefused(
-        f"{bucket.url} has no complete point{when}{why}. Run `kbroker backup list` to see the points{fix}"
+        f"{bucket.url} has no complete restore point{when}{why}. Run `kbroker backup list` to see the "
+        f"restore points{fix}"
     )

@@ -161,9 +161,11 @@ def _find(
     if outcome.problem or not outcome.is_tiered:
         return None
     if not outcome.newest:
-        outcome.problem = "this log does not record a bucket prefix"
+        outcome.problem = "this broker's metadata log does not record a bucket prefix"
     elif progress.token and max(outcome.newest.values()) < progress.newest:
-        outcome.problem = f"point {progress.newest} and later ones are not in {' or '.join(outcome.newest)}"
+        outcome.problem = (
+            f"restore point {progress.newest} and later ones are not in {' or '.join(outcome.newest)}"
+        )
     return None
 
 
@@ -195,9 +197,10 @@ def _note_conflict(found: _Found, state: ClusterState, outcome: Outcome) -> None
     for key, own in state.archives.items():
         if own.manifest and own.topic_id in ids and not _is_continued(own, found, outcome):
             outcome.conflict = (
-                f"this log has tiered records of {TopicPartition(state.topics_by_id[key[0]].name, key[1])} "
-                f"that are missing from {found.url}. With --force, the archives there replace those of this "
-                "log. You can then get the missing records back only with `kbroker backup restore "
+                "this broker's metadata log lists tiered records of "
+                f"{TopicPartition(state.topics_by_id[key[0]].name, key[1])} that are missing from "
+                f"{found.url}. With --force, the cluster uses the tiered records at that URL instead. You "
+                "can then get the missing records back only with `kbroker backup restore "
                 f"{state.backup.url or 'URL'}`"
             )
             return
@@ -228,9 +231,9 @@ def _note_earlier(found: _Found, state: ClusterState, outcome: Outcome) -> None:
         _note_unsealed(found, state, outcome)
     if not is_own and _has_more(found, state):
         outcome.conflict = (
-            f"{found.url} has tiered records that are missing from this log, but they predate the log's "
-            "last recovery or restore. Pass --force to continue without them. You can get them back only "
-            f"with `kbroker backup restore {found.url}`"
+            f"{found.url} has tiered records that are missing from this broker's metadata log, but they "
+            "predate the cluster's last recovery or restore. Pass --force to continue without them. You "
+            f"can get them back only with `kbroker backup restore {found.url}`"
         )
 
 

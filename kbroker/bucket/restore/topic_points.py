@@ -37,9 +37,9 @@ def read_chosen(
     )
     if at_ms is None and judge.has_passed_records_beyond(point):
         raise BucketRefused(
-            f"{choice.passed_over[0]}. The last complete point is missing newer records of {wanted.topic}. "
-            f"Pass --allow-partial to restore them too, or --point {point.summary.number} to use the "
-            f"complete point from {points.time_text(point.summary.time_ms)}"
+            f"{choice.passed_over[0]}. The last complete restore point is missing newer records of "
+            f"{wanted.topic}. Pass --allow-partial to restore them too, or --point {point.summary.number} "
+            f"to use the complete point from {points.time_text(point.summary.time_ms)}"
         )
     return choice, point
 

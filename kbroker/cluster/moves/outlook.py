@@ -121,9 +121,9 @@ def _rack_obstacles(layout: Layout) -> Work[list[str]]:
                 pinned[id] += count
         yield 4 * len(layout.open)
     return [
-        f"broker {id} keeps more replicas than others, since partitions stay spread across racks. Add "
-        f"brokers to {'those without a rack' if racks[id] is None else f'rack {racks[id]}'} until all racks "
-        "have the same number"
+        f"broker {id} keeps more replicas than other brokers, because partitions stay spread across racks. "
+        f"Add brokers to {'the group without a rack' if racks[id] is None else f'rack {racks[id]}'} until "
+        "all racks have the same number of brokers"
         for id in full
         if pinned[id] > even
     ]

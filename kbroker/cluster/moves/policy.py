@@ -24,7 +24,7 @@ from kbroker.cooperative import Work
 # Returns the partitions that their preferred leaders could lead, and do not.
 Elections = Callable[[], Work[list[tuple[UUID, int]]]]
 
-_CROWDED = "no broker in another rack can host them. Start or add a broker in another rack"
+_CROWDED = "no broker in another rack can host the replicas. Start or add a broker in another rack"
 
 
 class Policy:

@@ -51,5 +51,5 @@ def _refusal(broker: int, needed_bytes: int, room: Room, sharing: list[int]) -> 
     return (
         f"No replica was added: broker {broker} would get {size_text(needed_bytes)}, but its disk only has "
         f"room for {size_text(max(0, room.free_bytes))}{f' below {option}={percent}' * has_share}{beside}. "
-        f"Delete records, enlarge the disk, {'raise that share, ' * has_share}or choose another broker."
+        f"Delete records, enlarge the disk, {'raise that limit, ' * has_share}or choose another broker."
     )

@@ -20,7 +20,7 @@ class Conflict(ProtocolError):
     """A leader's log cannot be that of this broker. `holders` have the leader's."""
 
     def __init__(self, why: str, holders: Iterable[int]) -> None:
-        super().__init__(f"{why}: voters were restored from old copies")
+        super().__init__(f"{why}: voters were restored from old copies of their data directories")
         self.holders = frozenset(holders)
 
 

@@ -193,16 +193,18 @@ class Enrollment:
             return StartError(
                 f"{self._folder} is an old copy from when this broker was the only voter, and broker "
                 f"{self._outdated_by} has a newer log. Remove that folder so that this broker joins the "
-                "others. If they have no other voter, also run `kbroker recover` on the most recent of "
-                "their directories"
+                "others. If none of the other brokers is a voter, also run `kbroker recover` on the most "
+                "recent of their data directories"
             )
         if self._has_diverged:
             return StartError(
                 f"{self._folder} contains committed entries that the log of "
-                f"{forming.brokers(self.divergence.holders)} does not have, because voters ran on old "
-                "copies. Remove that folder so that this broker joins the others. If clients have written "
-                "to this broker in the meantime, start it on an empty data directory instead. If this "
-                "broker has the log to keep, stop all brokers and run `kbroker recover` on its directory"
+                f"{forming.brokers(self.divergence.holders)} does not have, because some voters were "
+                "started from outdated copies of their data directories. To keep this broker's metadata "
+                "log, stop all brokers and run `kbroker recover` on its directory. To keep the other "
+                "brokers' log instead, start this broker on an empty data directory if clients have "
+                "written to it since the logs diverged. If no client has, remove that folder so that this "
+                "broker joins the others"
             )
         no_log = not self._may_form and forming.has_no_log(node_id, voters, standings)
         if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):

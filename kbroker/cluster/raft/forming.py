@@ -97,9 +97,10 @@ def _refusal_of_single(node_id: int, founders: Voters, others: Standings, folder
         )
     if holders := [id for id, each in others.items() if each.origin]:
         return (
-            f"{holds}, and a cluster exists on {brokers(holders)}. Use an empty data directory to join it, "
-            "or remove that folder from a restored copy. After `kbroker recover`, remove the `cluster` "
-            "folder on the other brokers"
+            f"{holds}, and a cluster exists on {brokers(holders)}. Use an empty data directory to join that "
+            "cluster, or remove that folder if this directory is a restored copy. If you ran `kbroker "
+            "recover` on this directory, keep it, and remove the `cluster` folder on the other brokers "
+            "instead"
         )
     return None
 
@@ -126,7 +127,7 @@ def obstacle(voters: Voters, standings: Standings) -> str:
     if not holders and (kept := [id for id, each in standings.items() if not each.may_form]):
         return (
             f"a new cluster cannot be formed while {brokers(kept)} can reach an earlier cluster or may have "
-            f"its data. Start a broker that has its log, or {_RECOVER}"
+            f"its data. Start a broker that has that cluster's metadata log, or {_RECOVER}"
         )
     if not any(each.elected for each in standings.values()):
         return (

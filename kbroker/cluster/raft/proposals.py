@@ -136,7 +136,11 @@ class Proposals:
     def skipped_to(self, last_number: int) -> None:
         """End the proposals that a snapshot holds. It does not hold their results."""
         unknown = KafkaError(
-            ErrorCode.REQUEST_TIMED_OUT, "the change was applied while this broker was behind"
+            ErrorCode.REQUEST_TIMED_OUT,
+            (
+                "the change was applied while this broker was behind on the metadata log, so its result is "
+                "unknown"
+            ),
         )
         for waiting in [self._remove(number) for number in list(self._waiting) if number <= last_number]:
             call_back(waiting.done, None, unknown if waiting.command else None)

@@ -55,9 +55,9 @@ async def check_manifests(
             offsets = offsets_text(archive.start, archive.end)
             if not allow_partial:
                 raise StartError(
-                    f"the backup cannot be restored: {error}. The tiered offsets {offsets} of {partition} need their "
-                    f"manifest under {' or '.join(state.former_urls)}. Put it back, or start again with --allow-partial. "
-                    f"{EARLIER_POINT_HINT}"
+                    f"the backup cannot be restored: {error}. The tiered offsets {offsets} of {partition} "
+                    f"cannot be read without their manifest under {' or '.join(state.former_urls)}. Put the "
+                    f"manifest back, or start again with --allow-partial. {EARLIER_POINT_HINT}"
                 )
             log = partial(logger.error, partition=partition, why=str(error))
             if isinstance(error, BucketRefused):  # the manifest may well be there

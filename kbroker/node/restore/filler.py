@@ -107,7 +107,7 @@ class Filler:
         state, directory, settings = self._state, self._directory, self._services.settings
         point = await self._source.call(partial(read_point, number=restore.point))
         if point.summary.token != restore.token:
-            raise ObjectDamaged(f"point {restore.point} was replaced by a point from another cluster")
+            raise ObjectDamaged(f"restore point {restore.point} was replaced by one from another cluster")
         point = self._point = replace(point, entries=archives.local_entries(point, state.archives))
         settings.apply_dynamic("", state.config(ResourceType.BROKER, ""))  # the defaults of topics
 

@@ -103,7 +103,7 @@ class Restorer:
         except (ObjectMissing, ObjectDamaged) as error:
             raise StartError(
                 f"the backup cannot be restored: {error}. Put the object back, or {_ON_EMPTY} with another "
-                "point (--at). To check a point, run `kbroker backup verify`"
+                "restore point (--at). To check a restore point, run `kbroker backup verify`"
             ) from None
         except BucketError as error:
             goes_on = state.is_restoring and isinstance(error, BucketUnavailable)
@@ -134,7 +134,10 @@ class Restorer:
             bucket = Source(self._open_bucket(own), clock=self._clock, threads=self._threads)
             why = await bucket.call(partial(own_bucket.objection, own=own, source=self._url))
         except BucketError as error:
-            why = f"nothing is restored until kbroker.bucket.url is known to contain no newer points: {error}"
+            why = (
+                "nothing was restored, because kbroker.bucket.url could not be checked for newer restore "
+                f"points: {error}"
+            )
         if (
             why is not None and services.cluster.state.restored is None
         ):  # else another broker has begun meanwhile
@@ -180,8 +183,8 @@ class Restorer:
         command = c.BeginRestore(restore, snapshot.encode(forked))
         if settings.cluster is not None and len(command.state) > STATE_BYTES_MAX:
             raise StartError(
-                f"the topics, users and ACLs of point {summary.number} exceed {STATE_BYTES_MAX >> 20} MiB. "
-                "Restore it on a standalone broker, then add the other brokers"
+                f"the topics, users and ACLs in restore point {summary.number} exceed "
+                f"{STATE_BYTES_MAX >> 20} MiB. Restore it on a standalone broker, then add the other brokers"
             )
         try:
             features.check(command, state.brokers.values())
@@ -270,7 +273,8 @@ def _time_of(settings: Settings, clock: Clock) -> int | None:
         return parse_time(text, clock.wall_ms())
     except ValueError as error:
         raise StartError(
-            f"--at (kbroker.restore.at): {error}. Run `kbroker backup list` to see the time of each point"
+            f"--at (kbroker.restore.at): {error}. Run `kbroker backup list` to see the time of each restore "
+            "point"
         ) from None
 
 

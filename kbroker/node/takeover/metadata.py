@@ -111,7 +111,10 @@ def _refuse_if_networks_differ(folder: str, found: KafkaMetadata) -> None:
     for acl in found.acls:
         allows, readable = acl.permission == Permission.ALLOW, network_of(acl.host) is not None
         if allows and readable and not matched:
-            fault = "Kafka before 4.4 ignores such a permission, and this broker would let those clients in"
+            fault = (
+                "Kafka before 4.4 ignores ACLs whose host is a network range, but this broker would grant "
+                "access to clients in that range"
+            )
         elif not allows and names_network(acl.host) and not readable and matched:
             fault = "Its host is not a valid network, so this broker would deny nothing"
         else:

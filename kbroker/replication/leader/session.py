@@ -169,7 +169,10 @@ class FollowerSession(Session, Settler):
         feed = self._feeds.get(number)
         if feed is not None:
             if flushed > feed.next_offset:
-                raise ProtocolError(f"a follower has flushed {flushed} records of {feed.next_offset}")
+                raise ProtocolError(
+                    f"a follower reported flushing up to offset {flushed}, but was only sent records up to "
+                    f"offset {feed.next_offset}"
+                )
             feed.report(flushed, start, has_readers)
         elif number in self._early:
             self._early[number] = self._early[number]._replace(flushed=flushed, start=start)

@@ -99,7 +99,10 @@ def read_epochs(disk: Disk, path: str) -> list[tuple[int, int]]:
         pairs.append((int(epoch), int(start)))
     for before, after in itertools.pairwise(pairs):
         if before[0] >= after[0] or before[1] > after[1]:
-            raise ValueError(f"{path}: epoch {after[0]} at {after[1]} after epoch {before[0]} at {before[1]}")
+            raise ValueError(
+                f"{path}: epoch {after[0]} at offset {after[1]} is out of order after epoch {before[0]} at "
+                f"offset {before[1]}"
+            )
     return pairs
 
 

@@ -195,9 +195,10 @@ class LastRun:
                 partitions=",".join(map(str, self._late_starts[:NAMED_MAX])),
                 number=len(self._late_starts),
                 cure=(
-                    "if their first segments were removed by hand, put them back, or confirm the start "
-                    "offset with DeleteRecords. Do not use DeleteRecords on a tiered topic, because that "
-                    "would delete its records in the bucket"
+                    "if the first segments of these partitions were removed by hand, put them back. If the "
+                    "topic is not tiered, you can instead confirm the start offset with DeleteRecords. Do "
+                    "not use DeleteRecords on a tiered topic, because that would delete its records in the "
+                    "bucket"
                 ),
             )
         self.journalled, self._compared, self._late_starts = {}, {}, []

@@ -128,7 +128,7 @@ def test_a_permission_for_a_network_is_taken_over_only_from_a_kafka_that_matched
     append(directory, metadata_version(31), everybody(ALLOW, "127.0.0.0/8", 4))
     append(newer, metadata_version(32), everybody(ALLOW, "127.0.0.0/8", 4))
 
-    with pytest.raises(StartError, match=r"ALLOW User:\* from 127.0.0.0/8 .* would let those clients in"):
+    with pytest.raises(StartError, match=r"ALLOW User:\* from 127.0.0.0/8 .* would grant access to clients"):
         denied(directory, AUTHORIZER)
     assert ["plain"] == denied(newer, AUTHORIZER) == denied(directory, AUTHORIZER | CONFIRMED)
 
