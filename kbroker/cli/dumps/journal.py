@@ -26,10 +26,7 @@ def dump_journal(path: str, depth: Depth) -> Iterator[str]:
     files = _read(folder)
     own = format.decode_header(files[name])
     if own is None:
-        yield Damage(
-            "position=0: the header is partly written or damaged. The broker can start if the header of "
-            "the other journal file is intact"
-        )
+        yield Damage("position=0: the header is torn or damaged; a start needs only that of the other file")
     header = own or next(filter(None, map(format.decode_header, files.values())), None)
     if header is None:
         return
