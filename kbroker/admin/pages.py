@@ -38,7 +38,7 @@ class Pages:
         found = self._pages.get(request.path)
         if found is None:
             return Response(
-                HTTPStatus.NOT_FOUND, f"page not found. The available pages are {', '.join(self._pages)}"
+                HTTPStatus.NOT_FOUND, f"page not found. The available pages are {', '.join(self._pages)}\n"
             )
         methods, page = found
         if request.method not in methods:

@@ -102,7 +102,8 @@ class AdminPort:
         if isinstance(response.content, str) or sum(each.is_scrape for each in self._exchanges) < SCRAPES_MAX:
             return response
         return http.Response(
-            HTTPStatus.SERVICE_UNAVAILABLE, f"{SCRAPES_MAX} scrapes are already in progress. Try again later"
+            HTTPStatus.SERVICE_UNAVAILABLE,
+            f"{SCRAPES_MAX} scrapes are already in progress. Try again later\n",
         )
 
 

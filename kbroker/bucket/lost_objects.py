@@ -153,15 +153,16 @@ class LostObjects:
             if is_borrowing and first.error
             else f", as {first.name} is missing or damaged"
         )
+        lead = "What to do:"
+        if is_borrowing and self.needs_operator:
+            lead = (
+                "If another copy of these disks has used the former prefix, keep all records, stop both clusters, "
+                "and run `kbroker recover --bucket` with that prefix. Otherwise,"
+            )
         self._described = (
             f"{self._lacking(Loss(*key, first.base, first.end))}{cause}. Run `kbroker backup verify "
-            f"{self._context.bucket.url}` to list all losses. What to do: {self.hint(key, found[key])}"
+            f"{self._context.bucket.url}` to list all losses. {lead} {self.hint(key, found[key])}"
         )
-        if is_borrowing and self.needs_operator:
-            self._described += (
-                ". But if another copy of these disks has used the former prefix, do not delete any "
-                "records. Stop both clusters, and run `kbroker recover --bucket` with that prefix"
-            )
 
     def _lacking(self, loss: Loss) -> str:
         return f"{self._context.name_of(loss[:2])} lacks offsets {loss.base}-{loss.end - 1}"

@@ -163,7 +163,7 @@ def identity(request, new_proxy, authority, monkeypatch, tmp_path):
         (
             Response(413, b"<html>too large</html>"),
             BucketRefused,
-            "an object is too large (413): let the store",
+            "an object is too large (413): configure the store",
         ),
         (refusal(507, "XMinioStorageFull"), BucketRefused, "the store is full (XMinioStorageFull): add"),
         (refusal(403, "QuotaExceeded"), BucketRefused, "the store is full (QuotaExceeded): add"),
