@@ -239,7 +239,7 @@ def load(*, port: int | None, overrides: list[str], config: str | None) -> Setti
 
 def _check_secured_data(settings: Settings) -> None:
     """Refuse to serve the directory of a `dev --secure` cluster, or of one of its brokers, without ACLs."""
-    from kbroker.children.secured import MARKER_FILE, is_secured
+    from kbroker.children.secured import is_secured
     from kbroker.errors import StartError
 
     folder = os.path.realpath(settings.log_dir)
@@ -249,10 +249,7 @@ def _check_secured_data(settings: Settings) -> None:
         from kbroker.client.shell import shell_line
 
         command = shell_line(["kbroker", "dev", "--secure", "--data-dir", folder])
-        raise StartError(
-            f"{settings.log_dir} belongs to a secured cluster. Start it with `{command}`, "
-            f"or delete {folder}/{MARKER_FILE} to serve the data without security"
-        )
+        raise StartError(f"{settings.log_dir} belongs to a secured cluster. Start it with `{command}`")
 
 
 def host_name() -> str:
