@@ -108,7 +108,7 @@ def test_no_command_takes_an_older_point_for_a_newest_one_that_is_listed_but_mis
     )
 
     for words in ["verify"], ["restore", "--topic", "t"]:
-        assert f"{name} is listed, but missing; --at" in cli("backup", *words, backup.url, code=1).err
+        assert f"{name} is listed, but missing. Pass --at" in cli("backup", *words, backup.url, code=1).err
 
 
 def test_recover_needs_the_bucket_or_force(cli, backup, written, tmp_path):

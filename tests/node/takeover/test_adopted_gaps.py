@@ -89,7 +89,7 @@ def test_a_takeover_that_cannot_save_a_checkpoint_is_refused_until_there_is_spac
 
     with monkeypatch.context() as full:
         full.setattr(CheckpointFile, "_write_beside", write_unless_full)
-        with pytest.raises(StartError, match="Free some space"):
+        with pytest.raises(StartError, match="free some space"):
             Broker({"node.id": "1"}, data_dir=directory).start()
 
     assert_whole_also_after_a_crash(directory, offsets)
