@@ -299,7 +299,8 @@ def _check_backoff(config: GroupConfig) -> None:
     first, longest = config.retry_backoff_ms, config.retry_backoff_max_ms
     if first > longest:
         raise _invalid(
-            f"{RETRY_BACKOFF} ({first}) must not be greater than {RETRY_BACKOFF_MAX} ({longest}). Set both options"
+            f"{RETRY_BACKOFF} ({first}) must not be greater than {RETRY_BACKOFF_MAX} ({longest}). Lower "
+            "the first option, or raise the second"
         )
 
 

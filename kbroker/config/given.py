@@ -73,8 +73,8 @@ def without_secret(sentence: str, name: str, value: str) -> str:
     joined = re.search(r"(\.password|\.secret|\.key|jaas\.config|sasl\.users)\s*[=:]", value)
     if joined and not name.endswith("jaas.config"):
         return (
-            f"{name} has another option in its value. Put each option on its own line, without a trailing "
-            "backslash"
+            f"{name} has another option in its value, probably because two lines were joined. Put each "
+            "option on its own line, without a trailing backslash"
         )
     return sentence
 

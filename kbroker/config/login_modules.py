@@ -101,7 +101,8 @@ class LoginModules:
         if not all((user + password).isascii() for user, password in _listed(line or {}).items()):
             self._warn(
                 f"sasl.jaas.config {self._where} has a non-ASCII user name or password, but Java reads "
-                "properties files as Latin-1. Write such characters as \\uXXXX in the files of Java clients"
+                "properties files as Latin-1. Write such characters as \\uXXXX in the properties files "
+                "of Java clients, or their logins may fail"
             )
         return line or {}
 
@@ -162,7 +163,7 @@ class LoginModules:
             )
             if not asked or asked.lower() == "false":
                 continue
-            fix = "Remove it to accept tokens without that check"
+            fix = "Remove the option to accept tokens without the check that it configures"
             if counterpart:
                 option, is_switch = f"sasl.oauthbearer.{counterpart}", name.startswith("oauth.check.")
                 value = settings.of_listener(self._listener, option, OAUTHBEARER)
@@ -170,7 +171,8 @@ class LoginModules:
                     continue
                 fix = f"Set {option}" if is_switch else f"Set {option} to the same value"
             raise StartError(
-                f"{name} {self._where} belongs to a Java handler, which kbroker cannot run. {fix}"
+                f"{name} {self._where} configures a token check in a Java callback handler, which "
+                f"kbroker cannot run. {fix}"
             )
 
     def _unknown_module(self, where: str) -> StartError:

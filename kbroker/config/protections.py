@@ -94,8 +94,8 @@ class Protections:
         protocols = {at.protocol for at in self._listeners.values()}
         if name == "security.protocol" and value.upper() != "PLAINTEXT" and protocols == {"PLAINTEXT"}:
             raise StartError(
-                f"{name} is a client option, and all listeners are PLAINTEXT. Set the protocol in listeners "
-                "or listener.security.protocol.map"
+                f"{name} is a client option and has no effect on a broker, so all listeners would remain "
+                "PLAINTEXT. Set the protocol in listeners or listener.security.protocol.map"
             )
         if (
             not name.startswith(PREFIX)

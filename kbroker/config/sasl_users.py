@@ -73,7 +73,8 @@ def _users(found: Iterable[_Entry]) -> list[_Entry]:
         return entries
     if len(entries) > 2:
         raise StartError(
-            f"{names[0][0]} would create a user called {names[0][1]}. To define a single user, keep only "
+            f"{names[0][0]} would create a user called {names[0][1]}, because the name of each entry is "
+            "read as a user name. To define a single user, keep only "
             f"the entries {names[0][1]} and {passwords[0][1]}. To define several users, name each entry "
             "after its user"
         )
@@ -86,7 +87,8 @@ def _entries(where: str, lines: Iterable[str]) -> Iterable[_Entry]:
             name, _, password = (part.strip() for part in line.partition("="))
             if name.startswith("#"):
                 raise StartError(
-                    f"{where} {number} begins with #. If a password contains a comma, use {USERS_FILE}"
+                    f"{where} {number} begins with #, which is not allowed at the start of a user name. "
+                    f"If a password was split because it contains a comma, use {USERS_FILE}"
                 )
             if re.fullmatch(r"""(["']).*\1""", password):
                 raise StartError(f"{where} {number}: the quotes would be part of the password. Remove them")

@@ -20,7 +20,7 @@ SYSTEM_ENABLE = "remote.log.storage.system.enable"  # of a broker
 # As a value of `local.retention.*`: that of `retention.*`.
 AS_TOTAL = -2
 ENCRYPTION_FIX = (
-    "turn on the store's own encryption for the bucket, such as SSE-KMS or a customer-managed key, and then remove "
+    "turn on server-side encryption for the bucket, such as SSE-KMS or a customer-managed key, and then remove "
     "the option (docs/backup.md#encryption)"
 )
 
@@ -60,7 +60,7 @@ def refusal_by_operator(broker: int) -> str:
     """Return Kafka's refusal of a tiered topic, and the broker that forbids it."""
     return (
         f"{_DISABLED} The operator has disabled it: broker {broker} has {SYSTEM_ENABLE}=false. Remove "
-        f"{REMOTE_STORAGE_ENABLE}, or restart every broker without that setting."
+        f"{REMOTE_STORAGE_ENABLE} from the topic, or restart every broker without {SYSTEM_ENABLE}=false."
     )
 
 

@@ -139,7 +139,7 @@ def refusal_of_change(before: Mapping[str, str], after: Mapping[str, str]) -> st
         return (
             None
             if new is None or is_adopted
-            else "only `kbroker mirror` can make a topic follow a source, and the topic must be empty"
+            else "only `kbroker mirror` can turn a topic into a mirror topic, and the topic must be empty"
         )
     if (
         new is not None

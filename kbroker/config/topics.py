@@ -90,7 +90,8 @@ class TopicConfig:
 
     segment_bytes: int = option(
         "segment.bytes", INT, 1 << 30, at_least=1 << 20, falls_back_to=[("log.segment.bytes", 1)],
-        doc="Size at which a new segment is started. If not set, a smaller size is used on small volumes.",
+        doc="Size at which a new segment is started. If not set, brokers with a small disk use a smaller "
+        "size than the default.",
     )  # fmt: skip
     segment_ms: int = option(
         "segment.ms", LONG, 7 * 24 * HOUR_MS, at_least=1,

@@ -126,7 +126,10 @@ def record_in(fields: Mapping[str, str], now_ms: int) -> Record:
         headers.append((name.strip(), text.encode()))
     is_tombstone = fields.get("value_as") == "null"
     if is_tombstone and fields.get("value"):
-        raise ClientError("a tombstone cannot have a value. Clear the value, or send it as text")
+        raise ClientError(
+            "a tombstone cannot have a value. Clear the value, or change its format to text to send a "
+            "regular record"
+        )
     value = None if is_tombstone else data("value")
     return Record(0, now_ms, data("key") or None, value, tuple(headers))
 

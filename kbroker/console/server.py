@@ -40,7 +40,8 @@ async def serve(
     """Serve pages. `explain` words an error with its fix."""
     if site.is_shared and (settings.sasl is not None or settings.tls_options().has_keystore):
         raise ClientError(
-            "on a non-loopback address, each user logs in and the console has no account of its own. Remove "
+            "a console that listens on a non-loopback address cannot have its own Kafka credentials, "
+            "because each user logs in with their own account. Remove "
             "the SASL user and the client certificate, and pass only -b (with --tls or --ca for TLS)"
         )
     console = Console(

@@ -116,6 +116,9 @@ def _check_url(url: str, *, has_certificate: bool) -> None:
     if not is_address or not parts.hostname or not url.isascii():
         raise ClientError(f"--url {url} is not of the form https://HOST or https://HOST:PORT")
     if parts.path.strip("/") or parts.query or parts.fragment:
-        raise ClientError(f"--url {url} has a path. The console needs a host name or a port of its own")
+        raise ClientError(
+            f"--url {url} has a path, but the console cannot be served under a path. Use a dedicated host "
+            "name or port instead"
+        )
     if parts.scheme == "http" and (has_certificate or not is_loopback(parts.hostname)):
         raise ClientError(f"--url {url} does not use TLS. Use https://{parts.netloc}")

@@ -79,7 +79,7 @@ class Calls:
 
     def _handle(self, number: int, data: bytes, answer: Callable[[bytes], None]) -> None:
         if number not in self._served:
-            raise ProtocolError(f"a call to unknown method {number}")
+            raise ProtocolError(f"received a call to unknown method {number}")
         method, handle = self._served[number]
         handle(_decode(data, method.request), lambda value: answer(_encoder.encode(value)))
 

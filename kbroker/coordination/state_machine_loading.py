@@ -210,7 +210,7 @@ class Loading:
             for batch in split_batches(memoryview(data)):
                 base, last = batch.base_offset, batch.last_offset
                 if not batch.crc_ok or last < offset:
-                    raise Damaged(region.at, "a batch has a wrong CRC or offset")
+                    raise Damaged(region.at, "a batch has an invalid CRC or an unexpected offset")
                 check_place(region.at, base, last, batch.epoch, expected=expected, end=log.end)
                 offset = expected = last + 1
         except (Damaged, ProtocolError) as error:
@@ -319,7 +319,9 @@ class Loading:
                 "batches left out", partition=partition, why=self._first_damage, count=self._damaged_batches
             )
         if self._newest.misplaced:
-            self._leave_out("a transaction contains a record that is not an offset", self._newest.misplaced)
+            self._leave_out(
+                "a transaction contains a record that is not an offset commit", self._newest.misplaced
+            )
         for why, count in self._left_out.items():
             logger.warning("records left out", partition=partition, why=why, count=count)
 

@@ -205,7 +205,9 @@ class HostedGroup:
     def _written(self, group: Group, token: int, error: ErrorCode) -> None:
         if error is ErrorCode.MESSAGE_TOO_LARGE:
             self.shard.log_too_large(
-                group.group_id, "the subscriptions and assignments of its members do not fit in one batch"
+                group.group_id,
+                "the subscriptions and assignments of the group's members are too large to store in one "
+                "record batch",
             )
         if group is self.group and not self.gone:
             self.handle(Written(token, error))

@@ -34,7 +34,7 @@ def test_the_request_prevents_the_first_start_with_a_bucket_and_is_reported_late
     with Broker(asking, data_dir=data):
         pass
 
-    with pytest.raises(StartError, match=f"{OPTION} asks .* the store's own encryption"):
+    with pytest.raises(StartError, match=f"{OPTION} asks .* server-side encryption"):
         Broker(bucket | asking, data_dir=data).start()
     assert not (tmp_path / "bucket").exists()
 

@@ -80,7 +80,7 @@ def test_security_options_of_a_broker_without_security_are_named():
 
 
 def test_a_clients_security_protocol_does_not_pass_for_a_secured_listener():
-    with pytest.raises(StartError, match="all listeners are PLAINTEXT"):
+    with pytest.raises(StartError, match="all listeners would remain PLAINTEXT"):
         Settings({"security.protocol": "SSL"})
 
 

@@ -209,7 +209,7 @@ def test_an_issuer_or_audience_that_is_neither_expected_nor_waived_is_a_warning(
         ("", {"OAUTH_VALID_ISSUER_URI": "ours"}, "Set sasl.oauthbearer.expected.issuer"),
         ("", {"KAFKA_OPTS": "-Doauth.username.claim=name"}, "Set sasl.oauthbearer.sub.claim.name"),
         ('oauth.check.audience="true"', {}, "Set sasl.oauthbearer.expected.audience"),
-        ('oauth.custom.claim.check="@.role"', {}, "Remove it"),
+        ('oauth.custom.claim.check="@.role"', {}, "Remove the option"),
     ],
 )
 def test_a_check_of_strimzis_handler_is_not_dropped(in_jaas, environment, fix):

@@ -47,7 +47,7 @@ def test_a_broker_that_is_down_shows_its_partitions_and_why_it_has_no_configs():
             )
             configs = visitor.get(f"/brokers/{down}/configs")
 
-    assert (503, True) == (configs.status, f"Only broker {down} can report its configs" in configs.text)
+    assert (503, True) == (configs.status, f"The configs of broker {down} cannot be read" in configs.text)
 
 
 def test_the_overview_says_what_keeps_the_backup_from_a_whole_point(tmp_path):

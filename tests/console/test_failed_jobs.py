@@ -158,7 +158,7 @@ def test_wrong_fields_and_a_form_without_a_preview_get_a_sentence(visitor, queue
     queue.fail(b"a")
 
     assert "is not a valid time" in visitor.get(path, until="soon").text
-    assert "no cause" in visitor.get(path, cause="boredom").text
+    assert "failure cause" in visitor.get(path, cause="boredom").text
     assert "does not identify a record" in visitor.get(path, record="17").text
     assert "Press Preview first" in visitor.submit(path, confirmed=1).text
     assert [b"a"] == queue.values()

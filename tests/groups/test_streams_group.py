@@ -165,7 +165,7 @@ def test_an_empty_group_takes_another_topology_and_keeps_its_offsets():
     [a] = joined(house, "a")
     house.commit("g", {("t", 0): 7}, generation=a.epoch, member="a")
     b = Streamer(house, "b", topology=topology_of(subtopology("0", ["t"]), subtopology("1", ["u"])))
-    assert "Stop them all first" in b.try_to_join().message
+    assert "Stop all existing members first" in b.try_to_join().message
 
     a.beat(epoch=-1)
     b.join()

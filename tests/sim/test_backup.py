@@ -1105,7 +1105,7 @@ def test_a_request_for_encryption_keeps_the_first_bucket_from_a_running_cluster(
         sim.stop(sim[0])
         sim[0].options |= {"kbroker.bucket.url": URL, "rsm.config.encryption.enabled": "true"}
 
-        with pytest.raises(StartError, match="the store's own encryption"):
+        with pytest.raises(StartError, match="server-side encryption"):
             sim.start(sim[0])
 
         assert {} == sim.store.objects

@@ -66,7 +66,9 @@ async def configs(page: Page) -> Response:
     broker, described = _named(page, Health(found)), []
     with page.attempt():
         if not _answers(broker):
-            raise Unreachable(f"only broker {broker.id} can report its configs, but it is {broker.state}")
+            raise Unreachable(
+                f"the configs of broker {broker.id} cannot be read, because the broker is {broker.state}"
+            )
         described = await admin.describe_configs(page.cluster, admin.BROKER, str(broker.id))
     return page.render(
         "broker_configs.html",

@@ -94,14 +94,14 @@ async def _limited(page: Page, choice: Choice) -> AsyncIterator[Run]:
     except TimeoutError:
         raise ClientError(
             f"processing the dead letters takes more than {WORK_SECONDS_MAX:g} s, which is too long for the "
-            "console. Use the command below, which never sends a job twice"
+            "console. Use the command below instead. It skips any jobs that have already been resent"
         ) from None
 
 
 def _choice(page: Page) -> Choice:
     cause, record = page.text("cause"), page.text("record")
     if cause and cause not in CAUSES:
-        raise ClientError(f"there is no cause {cause!r}. Choose from {', '.join(CAUSES)}")
+        raise ClientError(f"unknown failure cause {cause!r}. Choose from {', '.join(CAUSES)}")
     try:
         from_ms, until_ms = (
             parse_time(page.text(name), page.now_ms) if page.text(name) else None

@@ -48,7 +48,7 @@ async def reset(page: Page) -> Response:
 async def _plan(page: Page) -> Reset:
     where, shift = position_of(page, "to"), page.integer("by", -INT64_MAX, INT64_MAX)
     if where is not None and shift is not None:
-        raise ClientError("fill in either a position or a number of offsets, not both")
+        raise ClientError("fill in either a position or a number of offsets to shift by, not both")
     try:
         return await plan_reset(page.cluster, page.name, await _chosen(page), where or shift or 0)
     except NothingCommitted as error:

@@ -285,7 +285,7 @@ async def group_of(page: Page) -> Description:
     """Describe the group in the address. In a cluster without groups, a search for its coordinator would create a topic."""
     [offsets] = (await page.cluster.metadata([OFFSETS_TOPIC])).topics
     if offsets.error_code and not await list_groups(page.cluster) and not page.cluster.silent:
-        raise Missing(f"there is no group {page.name!r} that you are allowed to describe")
+        raise Missing(f"there is no group {page.name!r}, or you do not have permission to describe it")
     return await describe_group(page.cluster, page.name)
 
 

@@ -64,7 +64,7 @@ async def log_in(page: Page) -> Response:
     try:
         await page.console.clusters.check(login)
     except LoginRefused:
-        return form(401, f"The broker rejected this user name and password with {mechanism}.")
+        return form(401, f"The broker rejected this user name and password (SASL mechanism {mechanism}).")
     return page.redirect(target, login=visitors.log_in(login).cookie)
 
 

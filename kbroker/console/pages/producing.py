@@ -97,7 +97,7 @@ async def _choices_for(page: Page, entry: Entry, *, verify: bool = True) -> dict
 async def _record_at(page: Page) -> Entry:
     entry = await entry_of(page)
     if entry.kind == Kind.MARKER or entry.note:
-        raise ClientError("only a record can be sent again, not a marker or a damaged batch")
+        raise ClientError("only a record can be sent again, not a transaction marker or a damaged batch")
     return entry
 
 

@@ -274,7 +274,7 @@ async def empty(page: Page) -> Response:
     ends = await admin.known_offsets(page.cluster, places, admin.LATEST)
     if missing := sorted(index for _, index in set(places) - ends.keys()):
         words = f"no record was deleted: partition {missing[0]} of {name} has no reachable leader"
-        raise Unreachable(f"{words}. Try again when the overview shows it as healthy")
+        raise Unreachable(f"{words}. Try again when the overview shows the partition as healthy")
     if page.is_confirmed:
         results = await maintenance.delete_records(
             page.cluster, name, {index: end for (_, index), end in ends.items()}
@@ -300,7 +300,8 @@ def _raise_refusal(name: str, results: Mapping[int, int | KafkaError]) -> None:
     code, words = errors[0].code, errors[0].message
     if code == ErrorCode.POLICY_VIOLATION:
         words = (
-            f"{name} is a compact-only topic. Add delete to its cleanup.policy under Configs, and try again"
+            f"{name} cannot be emptied, probably because it is a compact-only topic. Add delete to its "
+            "cleanup.policy under Configs, and try again"
         )
         words += ". It is also possible that a mirror or a restore is still writing to the topic"
     if len(errors) < len(results):

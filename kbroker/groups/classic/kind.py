@@ -42,9 +42,9 @@ def why_too_large(join: Join, found: Group | None, batch_bytes: int) -> str:
     """Return the reason why a member's metadata is refused; "" if it is not."""
     offered = offered_bytes(join.protocols)
     if offered > MEMBER_BATCHES_MAX * batch_bytes:
-        return f"a member sent {offered} bytes of metadata"
+        return f"a member sent {offered} bytes of metadata, which exceeds the limit"
     if join.protocols and min(len(protocol.metadata) for protocol in join.protocols) > batch_bytes:
-        return "a member's subscription does not fit in one batch"
+        return "a member's subscription is too large to store in one record batch"
     bytes_max = GROUP_BATCHES_MAX * batch_bytes
     if isinstance(found, ClassicGroup) and offered + found.offered_bytes_beside(join) > bytes_max:
         return f"its members sent more than {bytes_max} bytes of metadata"

@@ -184,8 +184,8 @@ class GroupState:
         ]
         if count + sum(others) > MATCHES_MAX:
             return (
-                f"The group's patterns match more than {MATCHES_MAX} topics in total. Use the same pattern "
-                "for all members."
+                f"The group's patterns match more than {MATCHES_MAX} topics in total. A topic is counted "
+                "once for each distinct pattern that matches it. Use the same pattern for all members."
             )
         return None
 

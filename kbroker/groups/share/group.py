@@ -155,7 +155,10 @@ class ShareGroup:
             why = f"Member {beat.member_id} is not a member of group {self.group_id}."
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, why)
         elif beat.epoch not in (LEAVE_EPOCH, member.epoch, member.previous_epoch):  # its answer may be lost
-            why = f"The member has epoch {member.epoch}, not {beat.epoch}. It must join again."
+            why = (
+                f"The member sent epoch {beat.epoch}, but its current epoch is {member.epoch}. The member "
+                "must rejoin the group."
+            )
             raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
 
     def _update_profile(self, before: Member | None, beat: ShareHeartbeat) -> Member:

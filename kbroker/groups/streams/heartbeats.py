@@ -123,8 +123,8 @@ def _join(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
     if rival := members.rival_of(member_id, request.instance_id):
         raise KafkaError(
             ErrorCode.UNRELEASED_INSTANCE_ID,
-            f"Member {rival.id} still has instance id {request.instance_id}. Stop it, or wait for its "
-            "session to expire.",
+            f"Instance id {request.instance_id} is still in use by member {rival.id}. Stop that member, "
+            "or wait for its session to expire.",
         )
     before = members.by_id.get(member_id) or members.holder_of(request.instance_id)
     size_max = state.env.settings.group_streams_max_size
@@ -149,7 +149,8 @@ def _check_topology(running: Topology, brought: Topology) -> None:
     if brought.epoch > running.epoch or not brought.has_subtopologies_of(running):
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            "The group's members run a different topology. Stop them all first, or use another application.id.",
+            "This member has a different topology from the group's existing members. Stop all existing "
+            "members first, or use another application.id.",
         )
 
 
@@ -184,7 +185,10 @@ def _stay(state: GroupState, request: StreamsHeartbeat, now: Now) -> Member:
     member = state.members.find(request.member_id, request.instance_id)
     current, owned = member.current, request.owned
     if is_fenced(member, request.epoch, owned, runs_only):
-        why = f"The member has epoch {current.epoch}, not {request.epoch}. It must give up its tasks and join again."
+        why = (
+            f"The member sent epoch {request.epoch}, but its current epoch is {current.epoch}. The member "
+            "must give up its tasks and rejoin the group."
+        )
         raise KafkaError(ErrorCode.FENCED_MEMBER_EPOCH, why)
     if owned is not None and state.planning.layout.problem is None:
         _check_tasks(owned, member, state.planning.layout)
