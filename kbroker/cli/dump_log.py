@@ -58,7 +58,7 @@ def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool,
         raise click.UsageError(_why_not(others[0]))  # before anything is shown: no half of an answer
     with stdout_written():
         for path in others:
-            kind = "a folder" if os.path.isdir(path) else "a file of another kind"
+            kind = "a folder" if os.path.isdir(path) else "unsupported file type"
             click.echo(f"{path}: not checked, {kind}")
         damaged = sum([_print(path, dump(path, depth), quiet=verify) for path, dump in known.items()])
     for path, note in journal.notes_on(path for path in known if path.endswith(".log")).items():

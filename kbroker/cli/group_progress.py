@@ -186,7 +186,7 @@ def _why_no_task_runs(described: Description) -> list[str]:
     if described.group_state == "NotReady":
         return [
             "no tasks are running. If this persists, the topics' partition counts do not match the topology",
-            "check the logs of the application and the group coordinator for the fix",
+            "check the logs of the application and the group coordinator for details",
         ]
     return []
 
@@ -198,9 +198,16 @@ async def _retries(cluster: Cluster, group: str) -> Retries:
 
 
 def _retries_in_words(each: WaitingRetries) -> str:
-    records = "1 record waits" if each.records == 1 else f"{each.records} records wait"
-    words = f"{each.topic}-{each.partition}: {records} for a retry, the next is due in {ceil(each.next_due_ms / 1000)} s"
-    return words + ("; new records wait too, at share.partition.max.record.locks" if each.holds_back else "")
+    records = "1 record is waiting" if each.records == 1 else f"{each.records} records are waiting"
+    words = (
+        f"{each.topic}-{each.partition}: {records} for a retry. "
+        f"The next retry is due in {ceil(each.next_due_ms / 1000)} s"
+    )
+    return words + (
+        ". New records are blocked too, because share.partition.max.record.locks has been reached"
+        if each.holds_back
+        else ""
+    )
 
 
 def _expired_in_words(each: PartitionExpiredLocks) -> str:

@@ -94,7 +94,10 @@ async def export(
     if reading.missing_groups:
         warn(f"the file may be missing some group configs: {reading.missing_groups}")
     for acl in ignored:
-        warn(f"the cluster ignores the {acl.in_a_line()}, but it will take effect once it is imported")
+        warn(
+            f"the cluster ignores the {acl.in_a_line()}, but this ACL will take effect "
+            "on the cluster that you import it into"
+        )
     # Kafka 4 reports this one as set on every cluster, and a majority is the better default.
     if inherited := {name: value for name, value in reading.inherited.items() if name != MIN_ISR}:
         warn(

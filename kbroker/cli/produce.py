@@ -277,8 +277,9 @@ def warn_of_other_hash(topic: str, followed: Followed) -> None:
     """Warn on stderr that the records may miss the partitions in which their keys are."""
     other = followed.partitioner
     click.echo(
-        f"warning: the newest keys in {topic} match the {other} partitioner ({PARTITIONERS[other]}), in "
-        f"{followed.fitting} of {followed.keys} cases. This command uses a different partitioner, so "
+        f"warning: {topic} appears to be written with the {other} partitioner ({PARTITIONERS[other]}), which "
+        f"matches the placement of {followed.fitting} of the {followed.keys} newest keys. "
+        "This command uses a different partitioner, so "
         "a record may go to a different partition than existing records with the same key, and a "
         f"tombstone would then not delete them. Use --partitioner {other}",
         err=True,

@@ -52,8 +52,9 @@ def test_a_bad_group_before_a_good_one_is_damage(journal):
 
     assert 1 == code
     assert output == (
-        f"{journal}: DAMAGED the journal, in this file or the other: 1 of its 3 groups of entries cannot be read; "
-        "keep both: a start replays what is whole\n"
+        f"{journal}: DAMAGED journal: 1 of its 3 groups of entries cannot be read. "
+        "The damage may be in either of the two journal files. Keep both files, "
+        "because the broker replays the intact entries at startup\n"
     )
 
 

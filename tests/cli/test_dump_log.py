@@ -150,11 +150,11 @@ def test_a_wrong_crc_is_told_and_the_next_batches_are_read(tmp_path):
 @pytest.mark.parametrize(
     ("tail", "why"),
     [
-        (three(base_offset=3)[:-1], "batch of 91 bytes, 90 left"),
-        (three(base_offset=3)[:20], "20 bytes, a batch's header alone has 61"),
-        (bytes(200), "zeros"),
+        (three(base_offset=3)[:-1], "the batch size is 91 bytes, but only 90 bytes remain"),
+        (three(base_offset=3)[:20], "the batch header is incomplete (20 of 61 bytes)"),
+        (bytes(200), "found zeros"),
         (with_fields(three(), magic=1), "magic 1"),
-        (with_fields(three(), batch_length=-1), "batch of 11 bytes"),
+        (with_fields(three(), batch_length=-1), "the batch size is 11 bytes"),
     ],
 )
 def test_what_cannot_be_read_is_told_with_its_position(tmp_path, tail, why):
@@ -234,12 +234,16 @@ def test_reserved_space_at_the_end_of_an_index_is_no_damage(tmp_path):
 @pytest.mark.parametrize(
     ("entries", "tail", "why"),
     [
-        ([(4, 91)], b"", "entry=0: the batch at position 91 ends with offset 105, not 104"),
+        (
+            [(4, 91)],
+            b"",
+            "entry=0: the batch at position 91 ends with offset 105, but the index expects it to end with offset 104",
+        ),
         ([(5, 90)], b"", "entry=0: no batch at position 90 of the segment"),
-        ([(5, 182)], b"", "entry=0: position 182 is beyond the segment"),
-        ([(5, 91), (5, 91)], b"", "entry=1: does not grow"),
-        ([(-5, 91)], b"", "entry=0: does not grow"),
-        ([(5, 91)], b"abc", "entry=1: 3 bytes at the end; an entry has 8"),
+        ([(5, 182)], b"", "entry=0: position 182 is outside the segment file"),
+        ([(5, 91), (5, 91)], b"", "entry=1: out of order"),
+        ([(-5, 91)], b"", "entry=0: out of order"),
+        ([(5, 91)], b"abc", "entry=1: the last entry is incomplete (3 of 8 bytes)"),
     ],
 )
 def test_an_index_that_lies_is_damaged(tmp_path, entries, tail, why):
@@ -254,10 +258,14 @@ def test_an_index_that_lies_is_damaged(tmp_path, entries, tail, why):
 @pytest.mark.parametrize(
     ("entries", "why"),
     [
-        ([(NOW + 1, 2)], f"entry=0: the batch at offset 102 has the maximum timestamp {NOW}"),
+        (
+            [(NOW + 1, 2)],
+            f"entry=0: the index has timestamp {NOW + 1} for offset 102, but the maximum timestamp "
+            f"of the batch at that offset is {NOW}",
+        ),
         ([(NOW, 6)], "entry=0: offset 106 is not in the segment"),
-        ([(NOW, 2), (NOW, 5)], "entry=1: does not grow"),
-        ([(NOW, -1)], "entry=0: does not grow"),
+        ([(NOW, 2), (NOW, 5)], "entry=1: out of order"),
+        ([(NOW, -1)], "entry=0: out of order"),
     ],
 )
 def test_a_time_index_that_lies_is_damaged(tmp_path, entries, why):
@@ -297,7 +305,7 @@ def resealed(snapshot: bytes) -> bytes:
 @pytest.mark.parametrize(
     ("data", "why"),
     [
-        (b"", "position=0: 0 bytes"),
+        (b"", "position=0: the header is incomplete (0 of"),
         (b"\x00\x02" + KAFKAS_SNAPSHOT[2:], "position=0: version 2"),
         (KAFKAS_SNAPSHOT[:-1] + b"\x00", "position=2: the CRC"),
         (resealed(KAFKAS_SNAPSHOT[:-1]), "position=6: 1 producers announced, 45 bytes follow"),
@@ -348,8 +356,8 @@ def test_a_checkpoint_may_be_empty(tmp_path, name):
         (b"0\n1\na b\n", "line=3: not epoch start_offset"),
         (b"0\n1\n0 9 9\n", "line=3: not epoch start_offset"),
         (b"0\n1\n0 " + b"9" * 5000 + b"\n", "line=3: not epoch start_offset"),
-        (b"0\n2\n1 0\n1 5\n", "line=4: does not grow"),
-        (b"0\n2\n1 5\n2 4\n", "line=4: does not grow"),
+        (b"0\n2\n1 0\n1 5\n", "line=4: out of order"),
+        (b"0\n2\n1 5\n2 4\n", "line=4: out of order"),
         (b"\xff\xfe\x1b[2J", "line=1: version"),
     ],
 )
@@ -431,7 +439,7 @@ def test_verify_leaves_out_what_it_does_not_know_and_says_so(tmp_path):
 
     assert 0 == result.exit_code
     assert [
-        f"{other}: not checked, a file of another kind",
+        f"{other}: not checked, unsupported file type",
         f"{tmp_path}/folder: not checked, a folder",
         f"{path}: ok",
     ] == result.output.splitlines()

@@ -64,8 +64,8 @@ def test_the_other_hash_gets_a_warning_and_its_tombstones_cause_none(cli, broker
     wrong = cli("produce", topic, "-K", ":", "-Z", "--partitioner", other, stdin=TOMBSTONES)
     right = cli("produce", topic, "-K", ":", "-Z", "--partitioner", ours, stdin=TOMBSTONES)
 
-    assert wrong.err.startswith(f"warning: the newest keys in {topic} match the {ours} partitioner (")
-    assert "in 12 of 12 cases" in wrong.err
+    assert wrong.err.startswith(f"warning: {topic} appears to be written with the {ours} partitioner (")
+    assert "12 of the 12 newest keys" in wrong.err
     assert wrong.err.endswith(f"Use --partitioner {ours}\n")
     assert ("", 36) == (right.err, len(broker.records(topic)))
 

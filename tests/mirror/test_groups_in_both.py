@@ -150,7 +150,7 @@ def test_the_jobs_behind_an_unfinished_one_count_in_both_clusters_and_are_rewoun
     start_share_group(old, "g", 2)
     mirror("promote")
     finish_all_jobs_but(new, 2)
-    assert "has advanced at the target" in mirror("promote").stderr
+    assert "has consumed further on the target cluster" in mirror("promote").stderr
     finish_all_jobs_but(old, 2)
 
     assert (

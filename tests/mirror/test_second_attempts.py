@@ -147,7 +147,7 @@ def test_topics_and_groups_that_go_on_at_the_target_do_not_hold_up_the_next_topi
     result = mirror("promote")
 
     assert "open for writing: next\n" == result.stdout
-    assert "the group g has advanced at the target" in result.stderr
+    assert "the group g has consumed further on the target cluster" in result.stderr
 
 
 @pytest.mark.parametrize("is_forced", [False, True])

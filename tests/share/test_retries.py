@@ -186,7 +186,10 @@ def test_the_command_line_and_the_metrics_show_the_records_that_wait_and_when_th
 
     queue.produce(97, 1)
     anne.take()
-    words = r"jobs-0: 3 records wait for a retry, the next is due in 3\d{3} s; new records wait too, .*\n"
+    words = (
+        r"jobs-0: 3 records are waiting for a retry\. The next retry is due in 3\d{3} s\. "
+        r"New records are blocked too, .*\n"
+    )
     assert re.fullmatch(words, scene.command("group describe jobs").stderr)
 
 

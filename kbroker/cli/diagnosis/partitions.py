@@ -23,7 +23,11 @@ _FINDINGS = {
         "start the missing brokers, or wait until they have caught up",
     ),
 }
-_SILENT_LEADER = (failed, "have a leader that does not respond", "see the checks of that broker's address")
+_SILENT_LEADER = (
+    failed,
+    "have a leader that does not respond",
+    "see the connection checks for that broker in this report",
+)
 
 
 def check_health(health: Health, commands: ClusterCommands = DEFAULT_CLUSTER) -> list[Finding]:

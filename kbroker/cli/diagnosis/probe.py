@@ -129,8 +129,8 @@ def _connect(
         if refused:
             lost = refused[0][0]
             cure = (
-                f"listen on {lost} too, or {source.cure('the address itself')}. Clients that try {lost} first "
-                "are delayed"
+                f"clients that try {lost} first are delayed. Make the broker listen on {lost} too, or "
+                f"{source.cure('the IP address that works')}"
             )
             findings.append(
                 warning(check, f"{detail} on {host}, not on {lost} ({words(refused[0][1])})", cure)
@@ -297,7 +297,7 @@ def _why_no_answer(
             f"{address} closed the connection after the handshake ({reason}). It may have rejected the client "
             "certificate",
             "use --cert and --key to pass a client certificate that the broker's ssl.truststore trusts. The "
-            "broker's log shows what was missing, or whether it is cut off from the controller",
+            "broker's log shows whether the broker rejected the certificate or is cut off from the controller",
         )
     return (
         f"{address} closed the connection on the first request ({reason})",
@@ -336,7 +336,8 @@ def _check_versions(check: str, answer: ApiVersionsResponse) -> Finding:
             )
     return ok(
         check,
-        f"{len(known)} APIs; Produce to version {known[0].max_version}, Fetch to {known[1].max_version}",
+        f"{len(known)} APIs, including Produce up to version {known[0].max_version} "
+        f"and Fetch up to version {known[1].max_version}",
     )
 
 

@@ -61,7 +61,7 @@ async def check_registry(
 
 def _same_schema(text: str, id: int) -> Finding:
     if "KbrokerDoctor" in text:
-        return ok("registry: read", f"the same schema by id {id}")
+        return ok("registry: read", f"id {id} returns the schema that was registered")
     return failed(
         "registry: read",
         f"id {id} refers to a different schema",
@@ -115,7 +115,7 @@ def _judge_console(at: Endpoint, status: int, body: bytes) -> Finding:
         health = json.loads(body)
         brokers = health["status"] and health.get("brokers")
     except (ValueError, LookupError, TypeError):
-        cure = "specify the address from the console's --url. The console does not respond to any other name"
+        cure = "specify the address from the console's --url. The console does not respond to any other host name"
         return failed("console", f"{at} does not respond like a console (HTTP status {status})", cure)
     if brokers == "ok":
         return ok("console", f"{at} reaches the brokers")

@@ -182,7 +182,7 @@ async def _examine_cluster(
         async for finding in _round_trip(cluster, trip):
             yield finding
     except ReadOnly as error:
-        yield warning("round trip", str(error), "test it with another profile")
+        yield warning("round trip", str(error), "use a profile that is not read-only to run this check")
 
 
 async def _probe(
@@ -250,7 +250,7 @@ async def _same_cluster(cluster: Cluster, node: int, address: Address) -> Findin
         return failed(
             check, f"{address} is {found}", f"set advertised.listeners on broker {node} to its own address"
         )
-    return ok(check, f"{address} is of the same cluster")
+    return ok(check, f"{address} belongs to the same cluster")
 
 
 async def _coordinator(cluster: Cluster) -> Finding:
@@ -263,7 +263,7 @@ async def _coordinator(cluster: Cluster) -> Finding:
             cure = f"your own groups may still work. Only this check needs DESCRIBE on the group {GROUP}"
             return warning(check, say(error), cure)
         return failed(check, f"consumer groups have no coordinator: {say(error)}", cure)
-    return ok(check, f"consumer groups have one at {connection.address}")
+    return ok(check, f"found a group coordinator at {connection.address}")
 
 
 # -- the round trip
@@ -323,7 +323,11 @@ async def _through_each_broker(cluster: Cluster, topic: str, token: str) -> Asyn
             cure = (
                 "uncordon the broker, or use --topic NAME to choose a topic with a partition on each broker"
             )
-            yield warning(f"broker {node}: produce", f"it leads no partition of {topic}", cure)
+            yield warning(
+                f"broker {node}: produce",
+                f"not tested, because this broker does not lead any partition of {topic}",
+                cure,
+            )
             continue
         async for finding in _send_and_read(cluster, topic, token, led[node]):
             yield finding._replace(check=f"broker {node}: {finding.check}")

@@ -36,7 +36,7 @@ def dump_offset_index(path: str, depth: Depth) -> Iterator[str]:
             relative, position = entry
             yield f"offset={base + relative} position={position}"
             if relative < 0 or position < 0 or relative <= last_offset or position <= last_position:
-                yield Damage(f"entry={number}: does not grow: offset={base + relative} position={position}")
+                yield Damage(f"entry={number}: out of order: offset={base + relative} position={position}")
             last_offset, last_position = relative, position
             if log is not None and (why := _mismatch(log, position, base + relative)):
                 yield Damage(f"entry={number}: {why}")
@@ -58,7 +58,7 @@ def dump_time_index(path: str, depth: Depth) -> Iterator[str]:
             timestamp, relative = entry
             yield f"timestamp={time_text(timestamp)} offset={base + relative}"
             if timestamp <= last_time or relative < max(last_relative, 0):
-                yield Damage(f"entry={number}: does not grow: timestamp={timestamp} offset={base + relative}")
+                yield Damage(f"entry={number}: out of order: timestamp={timestamp} offset={base + relative}")
             last_time, last_relative = timestamp, relative
             if headers is not None and (why := headers.mismatch(base + relative, timestamp)):
                 yield Damage(f"entry={number}: {why}")
@@ -90,7 +90,10 @@ class _BatchHeaders:
         if self._batch.base_offset > offset:
             return f"offset {offset} is not in the segment"
         if self._batch.max_timestamp != timestamp:
-            return f"the batch at offset {offset} has the maximum timestamp {self._batch.max_timestamp}"
+            return (
+                f"the index has timestamp {timestamp} for offset {offset}, but the maximum timestamp "
+                f"of the batch at that offset is {self._batch.max_timestamp}"
+            )
         return None
 
 
@@ -98,14 +101,17 @@ def _mismatch(log: BinaryIO, position: int, offset: int) -> str | None:
     """Why the batch at `position` is not the one that ends with `offset`."""
     left = size_of(log) - position
     if position < 0 or left <= 0:
-        return f"position {position} is beyond the segment"
+        return f"position {position} is outside the segment file"
     log.seek(position)
     head = log.read(HEADER_BYTES)
     if why := why_no_batch(head, left):
         return f"no batch at position {position} of the segment: {why}"
     batch = RecordBatch(memoryview(head))
     if batch.last_offset != offset:
-        return f"the batch at position {position} ends with offset {batch.last_offset}, not {offset}"
+        return (
+            f"the batch at position {position} ends with offset {batch.last_offset}, "
+            f"but the index expects it to end with offset {offset}"
+        )
     return None
 
 
@@ -125,7 +131,7 @@ def _entries(path: str, layout: Struct) -> Iterator[tuple[int, tuple[int, ...] |
                 yield number, entry
                 number += 1
         if extra := size_of(file) - whole:
-            yield number, Damage(f"entry={number}: {extra} bytes at the end; an entry has {width}")
+            yield number, Damage(f"entry={number}: the last entry is incomplete ({extra} of {width} bytes)")
 
 
 def _used(file: BinaryIO, end: int, width: int) -> int:

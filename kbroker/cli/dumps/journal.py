@@ -26,7 +26,10 @@ def dump_journal(path: str, depth: Depth) -> Iterator[str]:
     files = _read(folder)
     own = format.decode_header(files[name])
     if own is None:
-        yield Damage("position=0: the header is torn or damaged; a start needs only that of the other file")
+        yield Damage(
+            "position=0: the header of this journal file is incomplete or damaged. The broker can "
+            "still start if the header of the other journal file is intact"
+        )
     header = own or next(filter(None, map(format.decode_header, files.values())), None)
     if header is None:
         return
@@ -37,7 +40,8 @@ def dump_journal(path: str, depth: Depth) -> Iterator[str]:
         return
     for why in contents.damage:  # a missing group leaves no trace of the file that had it
         yield Damage(
-            f"the journal, in this file or the other: {why}; keep both: a start replays what is whole"
+            f"journal: {why}. The damage may be in either of the two journal files. Keep both files, "
+            "because the broker replays the intact entries at startup"
         )
     folders, entries = _folders(folder or "."), 0
     for group in contents.groups[name]:

@@ -77,30 +77,34 @@ def _batches(file: BinaryIO, size: int) -> Iterator[tuple[int, RecordBatch | Dam
 def why_no_batch(head: bytes, left: int) -> str | None:
     """Why no batch starts with `head` and has `left` bytes at most."""
     if len(head) < HEADER_BYTES:
-        return f"{left} bytes, a batch's header alone has {HEADER_BYTES}"
+        return f"the batch header is incomplete ({left} of {HEADER_BYTES} bytes)"
     if not any(head):
-        return "zeros: space that was reserved and never written, or lost in a crash"
+        return (
+            "found zeros instead of a batch. Either this space was preallocated and never written, "
+            "or its data was lost in a crash"
+        )
     batch = RecordBatch(memoryview(head))
     if batch.magic != 2:
-        return f"magic {batch.magic}; only record batches (2) are known"
+        return f"magic {batch.magic} is not supported. Only record batches with magic 2 can be read"
     if batch.size < HEADER_BYTES:
-        return f"batch of {batch.size} bytes, a batch's header alone has {HEADER_BYTES}"
+        return f"the batch size is {batch.size} bytes, but the header alone needs {HEADER_BYTES} bytes"
     if batch.size > left:
-        return f"batch of {batch.size} bytes, {left} left"
+        return f"the batch size is {batch.size} bytes, but only {left} bytes remain"
     if batch.size > BATCH_BYTES_MAX:
-        return f"batch of {batch.size} bytes, more than {BATCH_BYTES_MAX}"
+        return f"the batch size is {batch.size} bytes, which exceeds the limit of {BATCH_BYTES_MAX}"
     return None
 
 
 def _check_batch(batch: RecordBatch, next_offset: int, depth: Depth) -> Iterator[str]:
     """Yield the batch's records in the detail that `depth` asks for, and a Damage for each fault of the batch."""
     if batch.base_offset < next_offset:
-        yield Damage(f"offset {batch.base_offset} where {next_offset} or more was due")
+        yield Damage(f"offset {batch.base_offset} is out of order. Expected {next_offset} or higher")
     if batch.last_offset_delta < 0 or batch.count < 0 or batch.count > batch.last_offset_delta + 1:
         yield Damage(f"{batch.count} records in offsets {batch.base_offset}..{batch.last_offset}")
     if not batch.crc_ok:
         yield Damage(
-            f"CRC {crc32c(batch.view[CRC_START:]):#010x} of the bytes, {batch.crc:#010x} in the header"
+            f"the computed CRC is {crc32c(batch.view[CRC_START:]):#010x}, "
+            f"but the batch header has {batch.crc:#010x}"
         )
         return
     try:

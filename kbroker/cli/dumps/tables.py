@@ -29,11 +29,11 @@ def dump_snapshot(path: str, depth: Depth) -> Iterator[str]:
         yield data
         return
     if len(data) < _SNAPSHOT_HEAD.size:
-        yield Damage(f"position=0: {len(data)} bytes, its head alone has {_SNAPSHOT_HEAD.size}")
+        yield Damage(f"position=0: the header is incomplete ({len(data)} of {_SNAPSHOT_HEAD.size} bytes)")
         return
     version, crc, count = _SNAPSHOT_HEAD.unpack_from(data)
     if version != 1:
-        yield Damage(f"position=0: version {version}; only 1 is known")
+        yield Damage(f"position=0: version {version} is not supported. Expected version 1")
         return
     if crc32c(data[6:]) != crc:
         yield Damage("position=2: the CRC does not match the bytes after it")
@@ -101,5 +101,5 @@ def dump_checkpoint(path: str, depth: Depth) -> Iterator[str]:
         yield " ".join(f"{field}={shown(word)}" for field, word in zip(fields, words, strict=True))
         if fields[0] == "epoch":
             if numbers[0] <= last[0] or numbers[1] < last[1]:
-                yield Damage(f"line={number}: does not grow: epoch={numbers[0]} start_offset={numbers[1]}")
+                yield Damage(f"line={number}: out of order: epoch={numbers[0]} start_offset={numbers[1]}")
             last = (numbers[0], numbers[1])

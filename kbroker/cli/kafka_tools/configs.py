@@ -156,7 +156,8 @@ async def _alter_credentials(
         )
     if not {*setting, *deleting} <= scram.BY_NAME.keys():
         raise Failure(
-            f"the supported credentials are {' and '.join(scram.BY_NAME)}. Alter quotas in a separate command"
+            f"a command that alters credentials accepts only {' and '.join(scram.BY_NAME)}. "
+            "Alter quotas in a separate command"
         )
     credentials = {mechanism: _credential(mechanism, text) for mechanism, text in setting.items()}
     for mechanism in deleting:

@@ -102,8 +102,8 @@ class LineReader:
         for name, mark in self._marks.items():
             if not mark and name.endswith((".separator", ".delimiter")):
                 raise Failure(
-                    f"{name} is empty. Spaces and tabs are stripped in a properties file, so set it with "
-                    "--reader-property"
+                    f"{name} is empty. Spaces and tabs are stripped in a properties file, so set "
+                    "a whitespace separator with --reader-property"
                 )
         try:
             self._between_headers = re.compile(self._marks["headers.separator"])

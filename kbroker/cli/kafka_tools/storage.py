@@ -25,5 +25,6 @@ def main(args: Sequence[str]) -> None:
         print(uuid_text(new_uuid(random.SystemRandom())))
     else:
         print(
-            "Nothing to format: kbroker does that at its first start. In the container, CLUSTER_ID sets the cluster id."
+            "Nothing to format: kbroker formats its storage automatically when it first starts. "
+            "In the container, CLUSTER_ID sets the cluster id."
         )

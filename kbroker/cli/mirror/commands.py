@@ -230,8 +230,8 @@ async def status(session: Session, origin: str | None, check: bool, **options: A
 @click.option(
     "--force",
     is_flag=True,
-    help="Fail over without the source, and make the copies writable as they are. Transactions may lose their "
-    "atomicity.",
+    help="Fail over without the source, and make the copies writable as they are. Transactions may end up "
+    "only partly committed.",
 )
 @click.option(
     "--rewind-group",
@@ -239,20 +239,21 @@ async def status(session: Session, origin: str | None, check: bool, **options: A
     multiple=True,
     metavar="PATTERN",
     help="Reset these groups to the source's offsets in topics that are already promoted. They will reread the "
-    "records that they have read at the target. Repeatable.",
+    "records that they have already read on the target cluster. Repeatable.",
 )
 @click.option(
     "--keep-group",
     "kept_groups",
     multiple=True,
     metavar="PATTERN",
-    help="In topics that are already promoted, keep these groups' offsets at the target if they are ahead "
-    "of the source. This applies even if the groups have also committed new offsets at the source. Repeatable.",
+    help="In topics that are already promoted, keep these groups' offsets on the target cluster if they are "
+    "ahead of the source. This applies even if the groups have also committed new offsets on the source "
+    "cluster. Repeatable.",
 )
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Change nothing. Show the records that only one side has and each group's offsets, and exit with "
+    help="Change nothing. Show each group's offsets and how many records exist in only one cluster. Exit with "
     "status 1 if the promotion would be refused. With --force, show what would be lost, as `mirror status` "
     "does.",
 )

@@ -91,8 +91,8 @@ def promotion(session: Session, result: Promotion, *, is_forced: bool = False) -
         for each in result.groups:
             if each.state == PROMOTED:
                 words = (
-                    f"the group {each.group} has advanced at the target, and keeps its offsets there. If "
-                    "you have deleted the output that the group wrote there, promote again with "
+                    f"the group {each.group} has consumed further on the target cluster, so its offsets there "
+                    "were kept. If you have deleted the output that the group wrote there, promote again with "
                     f"{option_for(REWIND_GROUP, each.group)}"
                 )
                 click.echo(printable(words), err=True)
@@ -119,8 +119,8 @@ def confirm(session: Session, prospect: Promotion) -> None:
         _cost(prospect)
         _torn(prospect.torn, "will be")
     session.confirm(
-        f"permanently open {', '.join(prospect.promoted)} for writing, without the source's records that have "
-        "not been copied?"
+        f"permanently open {', '.join(prospect.promoted)} for writing, even though any records that "
+        "have not been copied from the source will be missing?"
     )
 
 
@@ -165,11 +165,12 @@ def _unchecked(groups: Sequence[GroupReport]) -> None:
     for each in groups:
         if not each.is_checked and each.state != UNDECIDED:
             words = (
-                f"warning: the group {each.group} could not be checked. It is ahead at the target, and may "
-                "also have consumed at the source. Either the promotion did not record the group, or the source "
-                "has dropped its offsets. If you have deleted the group's output at the target, rewind the "
-                "group. Otherwise, "
-                f"promote once with {option_for(KEEP_GROUP, each.group)}"
+                f"warning: the group {each.group} could not be checked. It is ahead on the target cluster, "
+                "and may also have consumed from the source since the promotion. There is no way to tell, "
+                "because the group's offsets were not recorded during the promotion or no longer exist on the "
+                "source. If you have deleted the group's output on the target cluster, promote again with "
+                f"{option_for(REWIND_GROUP, each.group)}. Otherwise, "
+                f"promote again with {option_for(KEEP_GROUP, each.group)}"
             )
             click.echo(printable(words), err=True)
 
@@ -188,6 +189,6 @@ def _torn(torn: Sequence[Torn], verb: str) -> None:
     if torn:
         click.echo(
             f"These open transactions {verb} aborted. Any that are already committed in other partitions "
-            "lose their atomicity:"
+            "end up only partly committed:"
         )
         show(TORN, [each._asdict() for each in torn])

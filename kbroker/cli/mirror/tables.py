@@ -23,7 +23,7 @@ STATES = Table(
 )
 TORN = Table(
     "One row for each open transaction that is aborted. The JSON document also has `promoted`, `topics` and `groups`.",
-    Column("producer_id", "producer", "The producer id at the source.", NUMBER),
+    Column("producer_id", "producer", "The producer id on the source cluster.", NUMBER),
     Column("topic", "topic", "The topic's name."),
     Column("partition", "partition", "The partition's number.", NUMBER),
     Column("first_offset", "first offset", "The transaction's first offset.", NUMBER),
@@ -37,13 +37,15 @@ DRY_RUN = Table(
     Column(
         "source",
         "source",
-        "For a topic, the maximum number of records that only the source has. For a group, its offset at the source.",
+        "For a topic, the maximum number of records that only the source has. "
+        "For a group, its offset on the source cluster.",
         NUMBER,
     ),
     Column(
         "target",
         "target",
-        "For a topic, the maximum number of records that only the target has. For a group, its offset at the target.",
+        "For a topic, the maximum number of records that only the target has. "
+        "For a group, its offset on the target cluster.",
         NUMBER,
     ),
     Column(
