@@ -166,7 +166,7 @@ def _advice_for_groups(partition: str, batch: RecordBatch, after: int) -> str:
     # The records are counted, because compaction leaves gaps between their offsets.
     skipped = sum(each.offset >= after for each in records_and_damage(batch, body_of(batch))[0])
     return (
-        f"{advice} Java and some other consumers cannot read the rest of this batch. They need "
+        f"{advice} Java and some other consumers cannot read the rest of this batch. For them, use "
         f"--to {batch.next_offset}, which skips {counted(skipped, 'readable record')}."
     )
 

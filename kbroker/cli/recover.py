@@ -53,14 +53,14 @@ Do not start a lost broker on its old disk, because it may accept writes until i
 With kbroker.cluster.voter.auto.enable=false, broker {broker} stays the only voter until you add others."""
 _STEPS_OF_DRILL = """This copy is now permanently marked as a drill. It cannot replace a cluster or write backups.
 Start broker {broker}, then start the other brokers on empty directories or on copies without the folder `cluster`.
-Configure separate listeners and voters for the drill, or a broker with an empty directory joins the real cluster."""
+Configure separate listeners and voters for the drill. Otherwise, an empty broker will join the real cluster."""
 _WITHOUT_BUCKET = (
     "Provide the bucket's credentials, and specify the brokers' last kbroker.bucket.url with --bucket. "
     "If you use --force instead, records that were tiered after the last entry in this metadata log may be lost."
 )
-_NEW_PREFIX = """Set kbroker.bucket.url to a new, empty prefix on every broker, or no further records are tiered.
-The former prefix has the only copy of tiered records. Do not delete anything there until `kbroker backup now` and then
-`kbroker backup verify` on the new prefix have succeeded, and no other cluster reads the former one.
+_NEW_PREFIX = """Set kbroker.bucket.url to a new, empty prefix on every broker. Until then, no more records are tiered.
+The former prefix has the only copy of tiered records. Before you delete anything there, run `kbroker backup now` and
+then `kbroker backup verify` on the new prefix. Both must succeed. Check that no other cluster reads the former prefix.
 Before deleting that prefix, also restore the topics listed above, and any untiered records that no replica has."""
 
 
@@ -135,7 +135,8 @@ def recover(
         objection = None if drill or force else _ask_old_brokers(found, login)
         if tiers.needs_force and not (force or objection):
             objection = (
-                printable(tiers.conflict) or f"the newest restore point is not known. {_WITHOUT_BUCKET}"
+                printable(tiers.conflict)
+                or f"the newest restore point could not be determined. {_WITHOUT_BUCKET}"
             )
         if dry_run:
             if objection:

@@ -63,12 +63,13 @@ def _with_profile(reach: ClientSettings, url: str | None, by: str, user_info: st
     assert other is not None
     if own is not None and own.endpoints != other.endpoints:
         raise ClientError(
-            f"the profile {reach.profile} has the schema registry {own}, but {by} specifies {other}. Remove "
+            f"the profile {reach.profile} uses the schema registry {own}, but {by} specifies {other}. Remove "
             "one of them, or specify the brokers with -b to bypass the profile"
         )
     if own is None and other.inherits_login and reach.sasl is not None:
         raise ClientError(
-            f"the credentials of profile {reach.profile} are not sent to {other}. Create the profile with "
+            f"the credentials of profile {reach.profile} are not sent to {other}, because that registry is "
+            "not part of the profile. To use them, create the profile with "
             f"{FLAG} {other}"
         )
     return own or other

@@ -362,7 +362,8 @@ async def compatibility(
     in_force = found.policy or "STRICT"
     if policy and in_force != policy.upper():
         raise Failure(
-            f"{registry.settings} ignored the policy. Policies require kbroker 0.10 or a newer registry"
+            f"{registry.settings} ignored the compatibility policy. Use a registry that supports policies, "
+            "such as kbroker 0.10 or later"
         )
     session.done(
         printable(f"{subject or 'the registry'} has the level {found.level} and the policy {in_force}"),
@@ -440,7 +441,9 @@ def _line(text: str) -> str:
 
 async def _version_before(registry: Registry, stored: Stored) -> Stored:
     if stored.subject is None or stored.version is None:
-        raise click.UsageError("a schema id has no previous version. Specify a second schema")
+        raise click.UsageError(
+            "a schema specified by id has no previous version to compare with. Specify a second schema"
+        )
     earlier = [each for each in await registry.versions(stored.subject) if each < stored.version]
     if not earlier:
         raise Failure(

@@ -61,7 +61,8 @@ async def create_point(cluster: Cluster, timeout_seconds: float = TIMEOUT_SECOND
                 raise
         if time.monotonic() + RETRY_SECONDS >= deadline:
             raise KafkaError(
-                ErrorCode.REQUEST_TIMED_OUT, f"no complete restore point within {timeout_seconds:g} s: {why}"
+                ErrorCode.REQUEST_TIMED_OUT,
+                f"no complete restore point was created within {timeout_seconds:g} s: {why}",
             )
         await asyncio.sleep(RETRY_SECONDS)
 
@@ -123,7 +124,8 @@ async def missing_url_warnings(cluster: Cluster) -> list[str]:
     backups = {node: each for node, each in responses.items() if each is not None and not each.error_code}
     urls = Counter(each.url for each in backups.values() if each.url)
     return [
-        f"broker {node} has no bucket, so no restore point is complete while it leads a partition. Restart it "
+        f"broker {node} has no bucket configured, so restore points will be incomplete as long as this broker "
+        "leads a partition. Restart it "
         f"with kbroker.bucket.url={urls.most_common(1)[0][0]}"
         for node, each in backups.items()
         if urls and not each.url
@@ -148,7 +150,7 @@ async def left_out_warnings(cluster: Cluster, changes: Mapping[str, Mapping[str,
             before = {each.name: each.value for each in configs}
         if is_out({**before, **values}) and not is_out(before):
             warnings.append(
-                f"topic {topic}: restore points will have none of its records, until {COPY_DISABLE} is unset"
+                f"topic {topic}: restore points will have none of its records until {COPY_DISABLE} is unset"
             )
     return warnings
 

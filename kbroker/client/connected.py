@@ -37,7 +37,7 @@ async def list_clients(cluster: Cluster, seconds: int, topic: str | None = None)
                 within=seconds + cluster.short_wait_seconds,
             )
         if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            response.error_message = "listing clients needs DESCRIBE on the cluster"
+            response.error_message = "listing clients requires DESCRIBE on the cluster"
             raise_error(response)
         return response
 
@@ -60,7 +60,9 @@ async def list_clients(cluster: Cluster, seconds: int, topic: str | None = None)
                     f"broker {node} lists only its {len(response.clients):,} busiest clients, and omits "
                     f"{response.left_out:,}"
                 )
-    gaps += [f"the clients of broker {node} are missing: {why}" for node, why in sorted(missing.items())]
+    gaps += [
+        f"the clients of broker {node} could not be listed: {why}" for node, why in sorted(missing.items())
+    ]
     rows = rows_of(found)
     chosen = rows if topic is None else _using(topic, rows)
     return Listing(
@@ -111,7 +113,7 @@ def _topic_gaps(rows: Iterable[Mapping[str, Any]], windows: Mapping[int, int]) -
         f"{row['client_id'] or 'a client'} at {row['address']}" for row in rows if row["has_unlisted_uses"]
     ]:
         gaps.append(
-            f"a broker reached its limit and lists only some of the topics and groups of {some(truncated)}"
+            f"a broker reached its tracking limit, so it lists only some of the topics and groups of {some(truncated)}"
         )
     return gaps
 

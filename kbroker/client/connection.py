@@ -203,7 +203,7 @@ class Connection:
                     )
                 if not 4 <= size <= ANSWER_BYTES_MAX:
                     raise Unreachable(
-                        f"the server at {self.address} is not Kafka. It sent {size:#010x} as the response size"
+                        f"the server at {self.address} is not Kafka. It sent an invalid response size ({size:#010x})"
                     )
                 self._answer(memoryview(await reader.readexactly(size)))
         except (OSError, asyncio.IncompleteReadError) as error:
@@ -229,7 +229,8 @@ class Connection:
         if number != waiting.correlation_id:
             self._waiting.appendleft(waiting)
             raise Disconnected(
-                f"the broker at {self.address} answered request {number} before {waiting.correlation_id}"
+                f"the broker at {self.address} responded out of order: expected correlation id "
+                f"{waiting.correlation_id}, but received {number}"
             )
         if not waiting.future.done():
             waiting.future.set_result(message)
@@ -252,7 +253,8 @@ class Connection:
         if expected is not None and answer.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
             raise OtherCluster(
                 f"broker {expected[1]} of cluster {expected[0]} advertises {self.address}, where another "
-                "broker is listening. Set its advertised.listeners to an address that clients can reach, or "
+                "broker is listening. "
+                f"Set advertised.listeners on broker {expected[1]} to an address that clients can reach, or "
                 "forward that exact port"
             )
         if expected is not None and answer.error_code == ErrorCode.UNSUPPORTED_VERSION:

@@ -176,7 +176,7 @@ def _group_warnings(
 ) -> Iterator[str]:
     if former and former != topic:
         yield (
-            f"With a different dead-letter topic, group {group} cannot resend the jobs of any dead letters in {former}. "
+            f"Once its dead-letter topic changes, group {group} cannot resend the failed jobs recorded in {former}. "
             f"If you need those jobs, run `{commands.line('group resend', group)}` while the group's dead-letter topic "
             f"is set to {former}."
         )

@@ -503,7 +503,7 @@ def test_a_group_that_does_not_exist_loses_its_dead_letter_topic_without_the_fla
     applied(DEAD_LETTERS)
 
     assert (
-        "cannot resend the jobs of any dead letters in dlq.shop.jobs"
+        "cannot resend the failed jobs recorded in dlq.shop.jobs"
         in applied(DEAD_LETTERS.replace("dlq.", "dlq.2.")).err
     )
     assert ["alter group shop.jobs"] == actions(applied("prefixes: [shop.]\ngroups: []", "--prune"))

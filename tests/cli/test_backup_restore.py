@@ -454,7 +454,7 @@ def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(broker, backup
     backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.ms": "-1"}))
     backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs={})))
 
-    assert "t is configured with its former retention.ms=-1" in restore().err
+    assert "the original values are set explicitly on t: retention.ms=-1" in restore().err
 
     broker.call(retain)
     assert ([0], NEVER_DELETED) == (offsets(broker), overrides(broker))
@@ -483,7 +483,7 @@ def test_a_damaged_topic_is_refused_and_then_restored_without_what_is_named(brok
     backup.bucket.delete([first.extents[1].name])
     backup.flip(second.extents[1].name, at=len(batch_at(1)) + 65)
 
-    assert re.search("It contained the offsets 0-0 of t-1.*--allow-partial", restore(code=1).err)
+    assert re.search("The object contained the offsets 0-0 of t-1.*--allow-partial", restore(code=1).err)
     done = restore("--allow-partial")
 
     assert [["0", "3-3", "2-5"], ["1", "0-0", "-"], ["1", "2-2", "-"]] == done.rows[1:]

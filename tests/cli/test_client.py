@@ -218,7 +218,7 @@ def test_listing_needs_describe_on_the_cluster_and_quotas_need_more_and_a_strang
     }
     with Broker(config=AUTHORIZER | options) as guarded:
         login = ("-b", guarded.bootstrap_servers, "--sasl-mechanism", "PLAIN", "--sasl-user")
-        assert "needs DESCRIBE on the cluster" in cli(*LIST, *login, "anne", code=1).err
+        assert "requires DESCRIBE on the cluster" in cli(*LIST, *login, "anne", code=1).err
         cli("acl", "allow", "anne", "describe", "--cluster", *login, "admin")
         cli("quota", "set", "--client-id", "raw", "producer_byte_rate=1000", *login, "admin")
 
@@ -251,5 +251,5 @@ def test_a_cluster_lists_neither_its_brokers_nor_the_command_and_names_a_silent_
         cluster.kill(last)
         done = cli(*LIST, "-o", "json", "-b", unadvertised, code=1)
 
-    assert f"the clients of broker {last} are missing" in done.err
+    assert f"the clients of broker {last} could not be listed" in done.err
     assert [sorted([first, second])] == [row["brokers"] for row in done.json["clients"]]

@@ -67,7 +67,7 @@ def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_ba
         words = shlex.split(loss["restore_command"])[1:]
         at = words.index("--point")
         assert f"before that loss, pass --point {words[at + 1]}\n" in cli(*words[:at], "--as", "newest").err
-        assert "came back empty" not in cli(*words).err
+        assert "restarted without its data" not in cli(*words).err
         assert ["one", "two"] == cli("consume", "ledger-restored", "-e").out.split()
 
         monkeypatch.setattr(questions, "find_caller", lambda: Caller.TYPED_WITH_PIPE)

@@ -66,7 +66,7 @@ def test_consume_names_the_offset_after_the_batch_for_java_consumers(cli, topic)
     advice = cli("consume", topic, "-e", code=1).err
 
     assert f"pass --topic {topic}:0 --to 3 to `kbroker group reset-offsets`." in advice
-    assert "They need --to 4, which skips 1 readable record." in advice
+    assert "For them, use --to 4, which skips 1 readable record." in advice
 
 
 def test_all_consumers_get_the_same_offset_after_the_last_record_of_a_batch(broker, cli, topic):

@@ -220,7 +220,7 @@ def test_a_profiles_logins_go_to_no_other_registry(cli, folder, monkeypatch):
     cli("profile", "create", "without", *login)
 
     assert settings_of(settings_in(folder, "with"), None).inherits_login
-    with pytest.raises(ClientError, match="the profile with has the schema registry http://prod:8081"):
+    with pytest.raises(ClientError, match="the profile with uses the schema registry http://prod:8081"):
         settings_of(settings_in(folder, "with"), "http://other:8081")
     with pytest.raises(ClientError, match="are not sent to http://other:8081"):
         settings_of(settings_in(folder, "without"), "http://other:8081")

@@ -97,7 +97,10 @@ def test_bytes_that_would_need_a_guess_are_hex_until_their_format_is_chosen(valu
 
 
 def test_eight_bytes_that_may_be_a_time_or_a_frame_name_both_and_are_a_time_in_a_header():
-    assert "it is the integer 1795522981822, or has the schema id 107021" == decoded(JAVA["time"]).reason
+    assert (
+        "it could be either the integer 1795522981822 or data with schema id 107021"
+        == decoded(JAVA["time"]).reason
+    )
     assert "1795522981822" == RecordDecoder().header(JAVA["time"]).text
 
 
@@ -109,8 +112,8 @@ def test_eight_bytes_that_may_be_a_time_or_a_frame_name_both_and_are_a_time_in_a
         (b"\x81\xa1a" * 200_000 + b"\1", "auto", "nested too deeply"),
         (b"[" * 500_000 + b"]" * 500_000, "json", "nested too deeply"),
         (b"\x81\xa1a\xdd\xff\xff\xff\xff", "auto", "not MessagePack"),
-        (msgspec.msgpack.encode({"a": "x" * (1 << 20)}), "auto", "up to 1 MiB"),
-        (b"[NaN" + b",[]" * 400_000 + b"]", "json", "up to 1 MiB"),
+        (msgspec.msgpack.encode({"a": "x" * (1 << 20)}), "auto", "exceeds 1 MiB"),
+        (b"[NaN" + b",[]" * 400_000 + b"]", "json", "exceeds 1 MiB"),
         (b"three", "int", "not 5"),
         (b"{}", "connect", "schema and payload"),
     ],
@@ -153,7 +156,7 @@ def test_a_search_does_not_unpack_the_gzip_of_headers(kind, text):
 def test_long_json_with_nan_is_text_with_the_reason():
     found = decoded(b"[NaN" + b",[]" * 400_000 + b"]")
 
-    assert (Form.TEXT, True) == (found.form, "up to 1 MiB" in found.reason)
+    assert (Form.TEXT, True) == (found.form, "exceeds 1 MiB" in found.reason)
 
 
 def test_the_decoder_of_a_schema_id_gets_the_content_of_its_frames_and_is_searched():

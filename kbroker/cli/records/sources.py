@@ -142,7 +142,7 @@ class RecordSource:
         )
         raise BadLine(
             number,
-            "has JSON that does not end on that line, but each line is a separate record. Pass --input "
+            "starts a multi-line JSON value, but each line is sent as a separate record. Pass --input "
             f"whole to send stdin as one record, or put each {cure}",
         )
 

@@ -125,8 +125,8 @@ class _Restore:
                 notice(line)
         for number, partitions in origin.lost_partitions().items():
             notice(
-                f"this restore point may be missing earlier records of {some(partitions)}, whose only replica came "
-                f"back empty. To use the last restore point before that loss, pass --point {number}"
+                f"this restore point may be missing earlier records of {some(partitions)}, whose only replica "
+                f"restarted without its data. To use the last restore point before that loss, pass --point {number}"
             )
         offsets = await self._saved_offsets() if wish.offsets else {}
         target = there if there is not None and goes_on else await targets.create(cluster, origin, wish)
@@ -150,7 +150,7 @@ class _Restore:
 
     def _check_faults(self, topic: str, faults: list[Fault]) -> None:
         for loss, why in faults:
-            held = f"{why}. It contained the offsets {offsets_text(*loss[2:])} of {topic}-{loss.partition}"
+            held = f"{why}. The object contained the offsets {offsets_text(*loss[2:])} of {topic}-{loss.partition}"
             if not self._wish.allow_partial:
                 raise Failure(
                     printable(

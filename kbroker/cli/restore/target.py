@@ -142,7 +142,8 @@ async def keep_retention(
     if setting:
         listed = ", ".join(f"{name}={value}" for name, value in setting.items())
         notice(
-            f"this cluster has different defaults, so {target.name} is configured with its former {listed}"
+            f"this cluster has different defaults, so the original values are set explicitly on "
+            f"{target.name}: {listed}"
         )
     elif not origin.state.topic_defaults:
         notice(f"{origin} does not record the retention defaults, so this cluster's defaults apply")
@@ -250,7 +251,7 @@ def _refusal(there: TopicWriter, ends: list[int], origin: Origin, wish: Wish, ow
         and len(ends) == len(topic.entries)
         and all(end >= entry.end for end, entry in zip(ends, topic.entries, strict=True))
     ):
-        lines.append("  If an earlier run has restored it, nothing is left to do.")
+        lines.append("  If you have already restored this topic, nothing is left to do.")
     if there.id == topic.id or own_url is None:
         return Failure("\n".join([*lines, "  Restore the backup under another name:", beside, *hint]))
     living = ("--topic", name, "--id", uuid_text(there.id), "--as", f"{name}-new")

@@ -108,7 +108,8 @@ class Store:
                 self.authority = self.authority.prolonged(now=self._now, days=days)
             except (ValueError, NotImplementedError) as error:
                 raise Failure(
-                    f"{self.path(name)} cannot be renewed unchanged ({error}). Renew it with the tool that "
+                    f"{self.path(name)} cannot be renewed, because kbroker cannot copy all of its fields "
+                    f"({error}). Renew it with the tool that "
                     "created it"
                 ) from None
             self._write_truststore(old)
@@ -130,8 +131,9 @@ class Store:
         }
         if any(each.subject not in covered for each in certificates(trusted)):
             raise Failure(
-                f"{trusted} also contains another CA, whose clients would be locked out by a revocation "
-                "list. Remove that CA's certificate from the file, or add its revocation list, which you "
+                f"{trusted} also contains another CA, which has no revocation list. Revoking a certificate "
+                "would lock out all clients of that CA. "
+                "Remove that CA's certificate from the file, or add its revocation list, which you "
                 "can print with `kbroker certs crl`"
             )
         records = list((self.folder / "issued" / name).glob("*.crt"))

@@ -98,7 +98,10 @@ def _unpacked(data: bytes, schemas: Schemas) -> Decoded:
             return framed
         if len(data) == FRAME_BYTES:
             return Decoded(Form.HEX, data, reason=framed.reason)
-        reason = f"it is the integer {int.from_bytes(data)}, or has the schema id {int.from_bytes(data[:FRAME_BYTES])}"
+        reason = (
+            f"it could be either the integer {int.from_bytes(data)} "
+            f"or data with schema id {int.from_bytes(data[:FRAME_BYTES])}"
+        )
         return Decoded(Form.HEX, data, reason=f"{reason}; {framed.reason}" if framed.reason else reason)
     return formats.as_hex(data)
 

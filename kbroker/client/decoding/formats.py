@@ -20,7 +20,8 @@ from kbroker.client.decoding.json_text import PARSED_BYTES_MAX
 UNPACKED_BYTES_MAX = 4 << 20
 TOO_DEEP = "it is nested too deeply"
 TOO_LONG_WITH_NAN = (
-    f"JSON with NaN, Infinity or an unpaired surrogate is decoded only up to {PARSED_BYTES_MAX >> 20} MiB"
+    "JSON with NaN, Infinity or an unpaired surrogate cannot be decoded "
+    f"if it exceeds {PARSED_BYTES_MAX >> 20} MiB"
 )
 
 UTF_16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
@@ -67,7 +68,7 @@ def as_connect(data: bytes) -> Decoded:
     try:
         envelope = _envelope_in(as_json(data).data)
     except (msgspec.DecodeError, RecursionError):
-        raise Undecodable("it is not an object with only the fields schema and payload") from None
+        raise Undecodable("expected a JSON object with exactly two fields, schema and payload") from None
     schema = bytes(envelope.schema)
     if schema != b"null" and not (schema.startswith(b"{") and b'"type"' in schema):
         raise Undecodable("its schema is not a Kafka Connect schema")
@@ -111,7 +112,7 @@ def as_msgpack(data: bytes) -> Decoded:
     except RecursionError:
         raise Undecodable(TOO_DEEP) from None
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError):
-        raise Undecodable("it is not MessagePack that can be shown as JSON") from None
+        raise Undecodable("it is not MessagePack, or cannot be converted to JSON") from None
 
 
 def from_utf_16(data: bytes) -> bytes:
@@ -141,7 +142,7 @@ def from_gzip(data: bytes) -> bytes:
 def check_parsed_size(data: bytes) -> None:
     """Refuse bytes that are too many to become objects."""
     if len(data) > PARSED_BYTES_MAX:
-        raise Undecodable(f"this format is decoded only up to {PARSED_BYTES_MAX >> 20} MiB")
+        raise Undecodable(f"data in this format cannot be decoded if it exceeds {PARSED_BYTES_MAX >> 20} MiB")
 
 
 def json_of(value: object) -> Decoded:
