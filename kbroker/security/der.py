@@ -28,7 +28,7 @@ def element_at(der: bytes, at: int) -> Element:
     """Return the element that begins at a position."""
     size, begin = der[at + 1], at + 2
     if size == 0x80:
-        raise ValueError("an element of indefinite length")
+        raise ValueError("an element has an indefinite length, which DER does not allow")
     if size & 0x80:
         count = size & 0x7F
         size, begin = int.from_bytes(der[begin : begin + count], "big"), begin + count

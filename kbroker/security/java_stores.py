@@ -79,7 +79,8 @@ def _jks_key_and_chain(
     except jks.WrongPassword:
         if password or key_password:
             raise ValueError(
-                "contains a key with a different password. Set ssl.key.password to the key's password"
+                "contains a key that the configured password does not decrypt. Set "
+                "ssl.key.password to the key's password"
             ) from None
         raise _locked("ssl.keystore.password", None) from None
 
@@ -151,4 +152,6 @@ def _check_one_key(count: int) -> None:
 def _locked(option: str, password: str | None) -> ValueError:
     if not password:
         return ValueError(f"needs a password. Set {option}")
-    return ValueError(f"has a different password, or is damaged. Check {option}")
+    return ValueError(
+        f"cannot be opened because the password is wrong or the file is damaged. Check {option}"
+    )

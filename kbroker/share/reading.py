@@ -101,7 +101,7 @@ def _check_gap(partition: Partition, region: Region, batch: scan.BatchHeader, of
     behind = Region(log, region.file, batch.position, batch.size)
     check_edges(log, behind, offset, gaps=True)
     if log.end_of(behind, offset) <= batch.last:
-        raise scan.Damaged(batch.position, f"the batch at offset {batch.base} overlaps the next")
+        raise scan.Damaged(batch.position, f"the batch at offset {batch.base} overlaps the next batch")
     before = log.read(offset - 1, up_to=log.readable, max_bytes=0) if offset > log.start else None
     if before is not None:
         _check_crc(before, before.at, before.size)

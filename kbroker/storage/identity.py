@@ -73,8 +73,9 @@ def claim(
         ) from error
     if values.get("version", "1") not in ("0", "1", JOURNAL_META_VERSION):
         raise StartError(
-            f"{meta} has version {values['version']}, but only 1 and 2 are supported. Start the version that "
-            "wrote it. If the file is damaged, restore it, or start with an empty data directory"
+            f"{meta} has format version {values['version']}, but only 1 and 2 are supported. "
+            "Start the kbroker release that wrote it. If the file is damaged, restore it, "
+            "or start with an empty data directory"
         )
     found_node = values.get("node.id", values.get("broker.id", str(node_id)))
     if found_node != str(node_id) and not _is_unused(disk, path, values):

@@ -243,7 +243,11 @@ class PartitionFolders:
                 logger.warning("not removed; the next start tries again", what=old, error=str(error))
                 continue
             if keep:
-                logger.warning("folder put aside", why="no verified copy has all its offsets", folder=name)
+                logger.warning(
+                    "folder put aside",
+                    why="the folder may contain records that are not in any verified copy",
+                    folder=name,
+                )
             else:
                 self._remove(name, None)
 

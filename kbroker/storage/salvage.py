@@ -54,7 +54,11 @@ def salvage(
 def _copy(disk: Disk, spans: list[_Span], folder: str) -> str:
     directory, size = folder.rpartition("/")[0], sum(end - at for _, _, at, end in spans)
     if disk.free_bytes(directory) < size:
-        raise OSError(errno.ENOSPC, f"{size} bytes of committed records must be set aside. Free some space")
+        raise OSError(
+            errno.ENOSPC,
+            f"{size} bytes of committed records must be copied to a separate folder, but the "
+            "disk has no room for them. Free some space",
+        )
     disk.mkdir(folder)
     try:
         buffer = memoryview(bytearray(scan.SLICE_BYTES))

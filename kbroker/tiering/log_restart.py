@@ -164,7 +164,10 @@ def _fill_gap(context: TieringContext, partition: Partition, end: int) -> Steps[
         )
     while log.flushed < end:
         if log.end < end or log.broken is not None:
-            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"the gap up to offset {end} was not written")
+            raise KafkaError(
+                ErrorCode.KAFKA_STORAGE_ERROR,
+                f"the log could not skip ahead to offset {end} because a write failed",
+            )
         yield sleep(context.clock, FLUSH_POLL_SECONDS)
 
 
@@ -221,7 +224,7 @@ def _salvage(context: TieringContext, log: PartitionLog, archive: Archive, copy:
             offsets=f"{first}-{log.end - 1}",
             folder=folder,
             cure=(
-                "compare them with the topic using `kbroker dump-log`, produce the missing records again, "
-                "then remove the folder"
+                "read the folder's records with `kbroker dump-log`. Produce any that are missing "
+                "from the topic again, then remove the folder"
             ),
         )

@@ -77,8 +77,8 @@ class PointEnds:
             return ""
         why = self._problem or _NO_RESPONSE
         return (
-            "its log is missing records, and the leader must read the last restore point to avoid reusing "
-            f"their offsets: {why}. To fix this, {HINT}"
+            "its log is missing records. To avoid reusing their offsets, the leader must read the last "
+            f"restore point, but it has not been able to ({why}). To fix this, {HINT}"
         )
 
     def give_up(self, keys: Collection[Key]) -> Steps[None]:

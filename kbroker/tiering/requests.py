@@ -16,7 +16,7 @@ from kbroker.cooperative import Job, JobGroup, Queue, Resume, Steps, Wait, sleep
 from kbroker.seams import Clock, Threads
 
 TICK_SECONDS, HANG_TICKS = 0.25, 8
-HANGS = "the bucket does not respond"
+HANGS = "the bucket is not responding"
 
 
 class Requests:

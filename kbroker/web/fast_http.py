@@ -36,7 +36,7 @@ class FastHttp(HttpToolsProtocol):
         """Start a request, unless it is parsed again without its Upgrade header."""
         self._unfinished_bytes = 0
         if len(self.pipeline) >= PIPELINED_MAX or self.parser.get_method() == b"CONNECT":
-            raise httptools.HttpParserError("the request is not served")
+            raise httptools.HttpParserError("the request uses CONNECT, or too many requests are pipelined")
         if not self.parser.should_upgrade():
             super().on_headers_complete()
 

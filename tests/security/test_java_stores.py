@@ -97,8 +97,9 @@ def test_an_unusable_keystore_is_refused_in_one_line_without_a_password(keystore
 def test_a_wrong_password_of_a_truststore_names_its_option(truststore):
     options = options_of("broker.jks", truststore, changed={"ssl.truststore.password": "hunter2"})
 
-    assert f"{truststore} has a different password, or is damaged. Check ssl.truststore.password" in refusal(
-        options
+    assert (
+        f"{truststore} cannot be opened because the password is wrong or the file is damaged. "
+        "Check ssl.truststore.password" in refusal(options)
     )
 
 

@@ -59,5 +59,5 @@ def test_a_damaged_journal_of_the_leader_costs_no_record_after_a_power_cut_of_al
 
     sim.start(sim[0], sim[1])
 
-    assert "their logs are compared" in sim[0].lines("journal damaged")[0]
+    assert "compares its logs with those replicas" in sim[0].lines("journal damaged")[0]
     assert_all_serve(sim)

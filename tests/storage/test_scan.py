@@ -43,7 +43,7 @@ def test_a_file_that_has_become_shorter_is_damaged_at_the_batch_that_lacks_bytes
     for batches in (scan.check_by(read, 0, len(DATA), 256, len(DATA)), scan.batches(read, len(DATA), 256)):
         with pytest.raises(scan.Damaged) as raised:
             list(batches)
-        assert (POSITIONS[-1], "the file is shorter than it was") == raised.value.args
+        assert (POSITIONS[-1], "the file is shorter than expected") == raised.value.args
 
 
 @pytest.mark.parametrize(

@@ -164,10 +164,13 @@ class ScramClient:
         """Return the answer to the server's challenge. `salted_password` gets the salt and the iterations."""
         found = _SERVER_FIRST.fullmatch(challenge.decode())
         if found is None or not found[1].startswith(self._nonce):
-            raise ValueError("its SCRAM challenge is malformed or has a different nonce")
+            raise ValueError("its SCRAM challenge is malformed or does not contain the client's nonce")
         mechanism, salt, iterations = self._mechanism, b64decode(found[2]), int(found[3])
         if not ITERATIONS_MIN <= iterations <= ITERATIONS_MAX:
-            raise ValueError(f"it asks for {iterations} iterations, not {ITERATIONS_MIN} to {ITERATIONS_MAX}")
+            raise ValueError(
+                f"it asks for {iterations} iterations, but the count must be between "
+                f"{ITERATIONS_MIN} and {ITERATIONS_MAX}"
+            )
         salted = salted_password(salt, iterations)
         without_proof = f"c=biws,r={found[1]}"
         transcript = f"{self._bare},{found[0]},{without_proof}".encode()

@@ -426,7 +426,10 @@ def _check_topic_state(services: Services, call: Call, change: ConfigChange) -> 
     check_marks(call, topic, setting=setting, deleting=[op.name for op in change.ops if op.op == DELETE])
     is_closed = not state_of(services.cluster.state.topic_config(topic)).is_readable
     if change.replace and is_closed and RESTORE_SOURCE not in setting:
-        why = f"The topic {topic} is being restored. Replace its configs afterwards, or use IncrementalAlterConfigs."
+        why = (
+            f"The topic {topic} is being restored. Wait for the restore to finish before you "
+            "replace all of its configs, or change individual configs with IncrementalAlterConfigs."
+        )
         raise KafkaError(ErrorCode.INVALID_CONFIG, why)
 
 

@@ -54,7 +54,9 @@ def matching_ids(pattern: str, names: list[str]) -> Work[list[str]]:
         yield 1
     found = yield from matcher.full_matches(code, supported)
     if others:
-        why = f"the id {others[0]!r:.60} is not printable ASCII of at most {NAME_LENGTH_MAX} characters"
+        why = (
+            f"the id {others[0]!r:.60} is not printable ASCII, or is longer than {NAME_LENGTH_MAX} characters"
+        )
         found += yield from _python_matches(pattern, others, why=why)
     return found
 

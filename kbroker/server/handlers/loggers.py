@@ -59,7 +59,9 @@ def checked_levels(
         if each.name in levels:
             raise _invalid_request("Error due to duplicate config keys")
         if each.name not in known:
-            raise _invalid_config(f"Logger {each.name} does not exist! There are {', '.join(known)}.")
+            raise _invalid_config(
+                f"Logger {each.name} does not exist! The available loggers are {', '.join(known)}."
+            )
         levels[each.name] = _level(each)
     return LevelChange(levels)
 

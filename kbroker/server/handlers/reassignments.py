@@ -107,7 +107,8 @@ def _refusal(
     if wanted > len(state.brokers):
         return KafkaError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"The manual partition assignment includes {wanted} replicas for {len(state.brokers)} broker(s).",
+            f"The manual partition assignment includes {wanted} replicas, but the cluster has "
+            f"only {len(state.brokers)} broker(s).",
         )
     for added in asked.replicas:
         if added not in partition.replicas and not state.takes_replicas(added):

@@ -235,7 +235,7 @@ class _Restoring:
         ):
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"The topic {request.topic} is {self.state.value}.")
         if self._log.end < request.reached_offset:
-            why = f"{partition.tp} lost restored records when it lost its leader. Run the command again."
+            why = f"{partition.tp} lost restored records during a leader change. Run the command again."
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, why)
         self._reached = request.reached_offset  # a failed write may take the log back below it
 

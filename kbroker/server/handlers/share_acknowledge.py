@@ -175,7 +175,8 @@ def _acknowledgements_of(batches: list[AcknowledgementBatch], *, may_renew: bool
             raise _invalid(f"The offsets {first} to {last} are out of order.")
         if len(types) not in (1, last - first + 1):
             raise _invalid(
-                f"The offsets {first} to {last} need one acknowledge type, or one for each offset."
+                f"The offsets {first} to {last} need either a single acknowledge type for the "
+                "whole range, or one for each offset."
             )
         if min(types) < GAP or max(types) > (RENEW if may_renew else RENEW - 1):
             raise _invalid("An acknowledge type must be 0 to 3, or 4 in a request with IsRenewAck.")

@@ -142,7 +142,7 @@ def create_for_member(
         if not (may_create_any or call.holds(Operation.CREATE, Resource.TOPIC, topic.name, report=True)):
             why = (
                 f"{call.principal} is not authorized to create the topic. Grant CREATE on the topic, or "
-                "create the topic for the application."
+                "ask an administrator to create it."
             )
             planned[topic.name] = KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, why)
         elif topic.num_partitions > PARTITIONS_PER_REQUEST_MAX:
@@ -345,7 +345,8 @@ def _checked_replicas(state: ClusterState, brokers: Sequence[int], factor: int |
     if len(brokers) > len(state.brokers):  # first: a list may be a million long
         raise KafkaError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"The manual partition assignment includes {len(brokers)} replicas for {len(state.brokers)} broker(s).",
+            f"The manual partition assignment includes {len(brokers)} replicas, but the "
+            f"cluster has only {len(state.brokers)} broker(s).",
         )
     check_assignment(brokers, state.brokers)
     if factor is not None and len(brokers) != factor:

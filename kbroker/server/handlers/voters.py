@@ -68,7 +68,10 @@ def handle_remove_raft_voter(
 def _catch_up(services: Services, cluster_id: str | None) -> Steps[None]:
     own = services.cluster.state.cluster_id
     if cluster_id is not None and not same_cluster_id(cluster_id, own):
-        raise KafkaError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"The id of this cluster is {own}.")
+        raise KafkaError(
+            ErrorCode.INCONSISTENT_CLUSTER_ID,
+            f"The request specifies a different cluster id. The id of this cluster is {own}.",
+        )
     if behind := (yield from catch_up(services)):
         raise behind
 

@@ -51,7 +51,8 @@ def find_topic(name: str, cluster: ClusterState, settings: Settings) -> Topic | 
     if not name.startswith(prefix):
         raise Obstacle(
             Reason.PREFIX,
-            f"the name {shown} does not begin with {prefix[:TOPIC_NAME_LENGTH_MAX]}. Change the group's "
+            f"the name {shown} does not begin with the required prefix "
+            f"{prefix[:TOPIC_NAME_LENGTH_MAX]}. Change the group's "
             "errors.deadletterqueue.topic.name, or the brokers' errors.deadletterqueue.topic.name.prefix",
         )
     try:

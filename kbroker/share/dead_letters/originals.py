@@ -189,5 +189,5 @@ class _Records:
         except (IndexError, ValueError) as error:
             raise Malformed("a length is truncated") from error
         if not -1 <= length <= end - at:
-            raise Malformed(f"a field of {length} bytes does not fit the record")
+            raise Malformed(f"a field of {length} bytes does not fit in the record")
         return (None, at) if length < 0 else (bytes(self._data[at : at + length]), at + length)

@@ -63,7 +63,10 @@ def check_last_batch(log: PartitionLog, leader_epoch: int) -> int | None:
         if last.last >= log.start:
             _check_epoch(log, last)
         if last.epoch > leader_epoch:
-            raise scan.Damaged(last.position, f"leader epoch {last.epoch} has not begun")
+            raise scan.Damaged(
+                last.position,
+                f"a batch has leader epoch {last.epoch}, which is higher than the partition's current epoch",
+            )
     expected = before[0].last + 1 if before else segment.base
     return expected if last.base > expected else None
 

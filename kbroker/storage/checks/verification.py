@@ -65,7 +65,7 @@ def verify(disk: Disk, stretch: Stretch, size_min: int = 1) -> Verified:
             position, offset = at + length, last + 1
         # A file from before a compaction may begin with the same batches, and bring deleted keys back at the next start.
         if closed and position == size and disk.size(path) > size:
-            raise Damaged(position, "the file is longer than it was")
+            raise Damaged(position, "the file is longer than expected")
         if position == size and complete and not gaps and offset < end:
             raise Damaged(position, "the last records are missing")
     except Damaged as error:

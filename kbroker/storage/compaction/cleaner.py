@@ -201,7 +201,9 @@ class _Round:
 
     def _index_keys(self, batch: RecordBatch) -> None:
         if not batch.crc_ok:
-            raise Uncleanable(f"{self._job.folder}: the CRC of the batch at {batch.base_offset} is wrong")
+            raise Uncleanable(
+                f"{self._job.folder}: the batch at offset {batch.base_offset} has an invalid CRC"
+            )
         attributes = batch.attributes
         if attributes & CONTROL or not batch.count:
             return
@@ -284,10 +286,15 @@ class _Round:
         """Refuse a damaged batch: once its neighbours or the batch itself are dropped, nothing shows the damage."""
         base, epochs = batch.base_offset, self._job.epochs
         if not first <= base < batch.next_offset <= beyond:
-            raise Uncleanable(f"{self._job.folder}: the batch after offset {first} has offset {base}")
+            raise Uncleanable(
+                f"{self._job.folder}: the batch after offset {first} has an invalid offset range "
+                f"that starts at {base}"
+            )
         at = bisect_right(epochs, base, key=itemgetter(1)) if epochs else 0
         if at and (batch.epoch != epochs[at - 1][0] or not batch.crc_ok):
-            raise Uncleanable(f"{self._job.folder}: the epoch or the CRC of the batch at {base} is wrong")
+            raise Uncleanable(
+                f"{self._job.folder}: the batch at offset {base} has an unexpected leader epoch or an invalid CRC"
+            )
 
     def _kept(self, batch: RecordBatch) -> bytes | None:
         """Return the batch with the records that are kept; None when all of them are, empty when none is."""
@@ -330,7 +337,9 @@ class _Round:
         if len(kept.parts) == batch.count and horizon_ms is None:
             return None
         if not batch.crc_ok:
-            raise Uncleanable(f"{self._job.folder}: the CRC of the batch at {batch.base_offset} is wrong")
+            raise Uncleanable(
+                f"{self._job.folder}: the batch at offset {batch.base_offset} has an invalid CRC"
+            )
         return rebuild_batch(batch, kept, horizon_ms)
 
     def _kept_marker(self, batch: RecordBatch) -> bytes | None:
@@ -493,7 +502,7 @@ class _Output:
             while file.size < self._same_bytes:
                 some = view[: self._same_bytes - file.size]
                 if source.read_into(some, file.size) < len(some):
-                    raise scan.Damaged(file.size, "the file is shorter than it was")
+                    raise scan.Damaged(file.size, "the file is shorter than expected")
                 file.append([some])
                 self._pace(2 * len(some))  # read and written
                 if len(some) == WRITE_BYTES:

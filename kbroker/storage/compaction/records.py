@@ -69,7 +69,7 @@ def index_keys(
                 irregular = True
             if byte & 1 or byte >> 1 > last_delta:
                 raise Malformed(
-                    f"record {index}: invalid offset delta {byte >> 1} (the last is {last_delta})"
+                    f"record {index}: invalid offset delta {byte >> 1} (the batch's last offset delta is {last_delta})"
                 )
             size = data[at]
             at += 1

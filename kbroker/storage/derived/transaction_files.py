@@ -297,7 +297,9 @@ class TransactionFiles:
                 try:
                     entries = AbortedIndex.decode(raw)
                     if entries.between(0, least):
-                        raise ValueError(f"an unexpected marker below offset {least}")
+                        raise ValueError(
+                            f"the index has an unexpected transaction marker below offset {least}"
+                        )
                 except ValueError as error:
                     logger.warning("index of aborted transactions made anew", file=file.path, why=str(error))
                     return None

@@ -335,7 +335,7 @@ class RealFile:
             self._nowait = False  # this file system does not know it; ask no more
             return -1
         if done < len(view) and at + done < self.size:
-            raise BlockingIOError(errno.EAGAIN, "only a part is in the page cache")
+            raise BlockingIOError(errno.EAGAIN, "only part of the requested data is in the page cache")
         return done
 
     def _pin(self) -> int:

@@ -63,7 +63,7 @@ class Group(NamedTuple):
         entries = _entries_at(self.source, self.position, self.size)
         if entries is None:
             raise OSError(
-                errno.EIO, f"the journal's group {self.sequence} returns different data on each read"
+                errno.EIO, f"the data of entry group {self.sequence} in the journal changed between two reads"
             )
         return entries
 
@@ -154,7 +154,7 @@ def decode(files: Mapping[str, Source], journal_id: int) -> Contents:
     headers = [header for data in files.values() if (header := decode_header(data)) is not None]
     for header in headers:
         if header.version != VERSION:
-            raise ValueError(f"has version {header.version}, but only {VERSION} is supported")
+            raise ValueError(f"has format version {header.version}, but only {VERSION} is supported")
     # The headers are written one after the other, so a power cut tears one at most.
     firsts = [header.first for header in headers if header.journal_id == journal_id]
     first = max(firsts, default=0)

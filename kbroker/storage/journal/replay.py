@@ -182,7 +182,7 @@ def _read(disk: Disk, path: str, journal_id: int, opened: ExitStack) -> format.C
     try:
         contents = format.decode(files, journal_id)
     except ValueError as error:
-        raise StartError(f"the journal in {path} {error}. Start the version that wrote it") from error
+        raise StartError(f"the journal in {path} {error}. Start the kbroker release that wrote it") from error
     return contents._replace(damage=contents.damage + bad_blocks[:1])
 
 
@@ -193,7 +193,8 @@ def _tell_of_damage(path: str, damage: list[str], *, alone: bool) -> None:
         why="; ".join(damage),
         cure="send the records from the last few minutes again"
         if alone
-        else "no action is needed for partitions with other replicas, because their logs are compared",
+        else "no action is needed for partitions with other replicas, because this broker "
+        "compares its logs with those replicas",
     )
 
 

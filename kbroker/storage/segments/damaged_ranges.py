@@ -69,7 +69,9 @@ def _next_damage(
             read, position, file.size, READ_BYTES, file.size
         ):
             if indexed_last is not None and last != indexed_last:
-                raise scan.Damaged(at, f"a batch ends at offset {last}, but the index has {indexed_last}")
+                raise scan.Damaged(
+                    at, f"a batch ends at offset {last}, but the index expects it to end at {indexed_last}"
+                )
             # The batch before may be the wrong one, since too high an offset looks like a gap.
             if gaps and base < offset:
                 position, offset = before

@@ -131,12 +131,12 @@ def walk(
     from_, have = at, 0  # buffer[:have] is the file from position `from_` on
     while at < end:
         if at + HEADER_SIZE > end:
-            raise Damaged(at, f"{end - at} bytes are too few for a batch header")
+            raise Damaged(at, f"the batch header is incomplete: only {end - at} bytes remain")
         if at + HEADER_SIZE > from_ + have:
             from_ = at
             have = _read_headers(file, buffer[: min(len(buffer), end - at)], at, wait=wait)
             if have < HEADER_SIZE:
-                raise Damaged(at, "the file is shorter than it was")
+                raise Damaged(at, "the file is shorter than expected")
         batch = BatchHeader(at, *unpack(buffer, at - from_))
         _check_header(batch, end)
         yield batch
@@ -208,11 +208,14 @@ def seek(file: File, at: int, end: int, offset: int, *, wait: bool = True) -> tu
             )
         if base + last_offset_delta >= offset:
             if base > offset and at == indexed > 0:  # the reader would skip the batches before
-                raise Damaged(at, f"the index has offset {offset} or less here, but the batch has {base}")
+                raise Damaged(
+                    at,
+                    f"the index points to this position for offset {offset}, but the batch here starts at {base}",
+                )
             return at, after
         at = after
     if at < end:
-        raise Damaged(at, f"{end - at} bytes are too few for a batch header")
+        raise Damaged(at, f"the batch header is incomplete: only {end - at} bytes remain")
     return None
 
 
@@ -275,7 +278,7 @@ def _whole_batches(read: Read, at: int, end: int, chunk: int, enough: int, *, ch
             if at >= enough:
                 return
             if at + HEADER_SIZE > end:
-                raise Damaged(at, f"{end - at} bytes are too few for a batch header")
+                raise Damaged(at, f"the batch header is incomplete: only {end - at} bytes remain")
             data = _at_least(HEADER_SIZE, read(at, min(chunk, end - at)), at)
             from_, start, have = at, 0, len(data)
         base, length, epoch, magic, crc, attributes, last_delta, max_timestamp = unpack(data, start)
@@ -283,7 +286,9 @@ def _whole_batches(read: Read, at: int, end: int, chunk: int, enough: int, *, ch
         after, following = start + size, at + size  # in `data`, and in the file
         if magic != 2 or length < _LENGTH_AT_LEAST or following > end or base < 0 or last_delta < 0:
             raise Damaged(
-                at, f"invalid batch: magic {magic}, {size} bytes of {end - at}, offset {base} + {last_delta}"
+                at,
+                f"invalid batch: magic {magic}, size {size} bytes, {end - at} bytes available, "
+                f"base offset {base}, last offset delta {last_delta}",
             )
         if checked:
             found = crc32c(data[start + _CRC_FROM : after])
@@ -356,7 +361,7 @@ def read_batch(file: File, batch: BatchHeader, *, wait: bool = True) -> memoryvi
 
 def _at_least(size: int, data: memoryview, at: int) -> memoryview:
     if len(data) < size:
-        raise Damaged(at, "the file is shorter than it was")
+        raise Damaged(at, "the file is shorter than expected")
     return data
 
 

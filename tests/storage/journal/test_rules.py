@@ -555,7 +555,8 @@ def test_a_journal_of_a_later_version_is_refused(logs):
     logs.disk.open(JOURNAL_FILES[0]).write_at([format.encode_header(header)], 0)
 
     with pytest.raises(
-        StartError, match=r"has version 2, but only 1 is supported\. Start the version that wrote it"
+        StartError,
+        match=r"has format version 2, but only 1 is supported\. Start the kbroker release that wrote it",
     ):
         logs.open()
 
