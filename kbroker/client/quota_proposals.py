@@ -85,7 +85,10 @@ class QuotaProposals:
 
     def _warnings(self, row: Row, names: Mapping[str, str | None]) -> Iterable[str]:
         for noun in (kind.replace("-", " ") for kind, name in names.items() if name is None):
-            yield f"the command cannot specify this {noun}, so it limits each {noun} that has no quota of its own"
+            yield (
+                f"this {noun} cannot be written in a command, so the proposed command sets the default "
+                f"quota, which limits each {noun} that has no quota of its own"
+            )
         matched = self._rows_by_names[tuple(names.values())]
         if len(matched) > 1:
             others = [_client_in_words(each) for each in matched[: NAMED_MAX + 1] if each is not row][

@@ -76,7 +76,8 @@ async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping
     letters = await dead_letters_of(cluster, group)
     return [
         f"{each.topic}-{each.partition}: the skipped records from offset {each.first_offset} onward will get "
-        f"no dead letters. Their dead letters are pending because {each.message}"
+        f"no dead letters. The reset discards their pending dead letters, which have not been written yet "
+        f"because {each.message}"
         for place, each in (letters.waiting.items() if letters else ())
         if new.get(place, 0) > each.first_offset
     ]

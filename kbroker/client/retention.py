@@ -140,7 +140,7 @@ async def find_losses(
         return Losses([], set())  # the broker refuses the change
     except (KafkaError, ClientError) as error:
         changed = ", ".join(key for key in keys if any(key in values for values in changes.values()))
-        sentence = f"the change to {changed} may delete records, which cannot be counted: {error}"
+        sentence = f"the change to {changed} may delete records, and counting them failed: {error}"
         return Losses([sentence], set(changes) if kind == admin.TOPIC else set())
 
 
@@ -178,7 +178,7 @@ async def _by_untiering(cluster: Cluster, changes: Mapping[str, Values]) -> dict
         if deleted or not is_counted:
             records = f"about {counted(deleted, 'record')}" if is_counted else "all records"
             sentences[name] = (
-                f"topic {name}: tiering will be disabled, and {records} that only the bucket has will be deleted"
+                f"topic {name}: tiering will be disabled, and {records} stored only in the bucket will be deleted"
             )
     return sentences
 
@@ -495,9 +495,9 @@ def _count_in_words(count: _Count) -> Iterator[str]:
             "(not counted, to avoid waiting for the bucket)"
         )
     elif count.total and not (count.deleted or count.compacted):
-        yield f"nothing is deleted now, but {records} will be deleted sooner"
+        yield f"nothing is deleted now, but {records} will be deleted sooner than with the current settings"
     if count.unknown_partitions:
-        yield f"the loss in {counted(count.unknown_partitions, 'partition')} cannot be counted"
+        yield f"the records to be deleted from {counted(count.unknown_partitions, 'partition')} cannot be counted"
 
 
 def _changes_in_words(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:

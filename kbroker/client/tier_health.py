@@ -56,9 +56,9 @@ def tier_health(survey: Survey) -> TierHealth | None:
     if not (parts or lost or survey.lacking_bucket):
         return None
     problem = (
-        f"broker {survey.quorum.leader} reports that tiered records are lost in the bucket. `kbroker backup "
-        "verify` lists the affected objects and offsets. If it finds none, check that broker's mount or "
-        "endpoint"
+        f"broker {survey.quorum.leader} reports that tiered records are lost from the bucket. `kbroker backup "
+        "verify` lists the affected objects and offsets. If the command finds none, check the mount or "
+        "endpoint through which that broker accesses the bucket"
     )
     return TierHealth(
         len(parts),
@@ -87,7 +87,10 @@ def differing_urls(survey: Survey) -> str | None:
     found = _controller(survey) or survey.backups[0]
     prefix = found.cluster_url or Counter(urls).most_common(1)[0][0]
     odd = (f"broker {id} has {url}" for id, url in sorted(survey.bucket_urls.items()) if url != prefix)
-    return f"the prefix is {prefix}, but {' and '.join(odd)}. Set the same kbroker.bucket.url on all brokers"
+    return (
+        f"the cluster's bucket prefix is {prefix}, but {' and '.join(odd)}. "
+        "Set the same kbroker.bucket.url on all brokers"
+    )
 
 
 def stalls(survey: Survey) -> list[Stall]:
@@ -118,7 +121,10 @@ def borrowing(survey: Survey) -> Borrowing | None:
     found = _controller(survey) or next(iter(survey.backups), None)
     if found is None or not found.former_urls:
         return None
-    reason = "do not delete anything under a previous prefix until its tiered records are copied"
+    reason = (
+        "do not delete anything under a previous prefix until its tiered records are copied to the "
+        "current bucket prefix"
+    )
     if found.borrow_problem:
         reason += f". The copy fails: {found.borrow_problem}"
     return Borrowing(found.former_urls, found.borrowed_bytes if found.is_controller else None, reason)

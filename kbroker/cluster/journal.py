@@ -91,7 +91,7 @@ def read_journal(data: bytes, path: str) -> Journal:
     bodies, end = whole_frames(data, len(JOURNAL_HEADER))
     entries = [entry for body in bodies for entry in _entries(body, path)]
     if was_synced(data, end):
-        raise damaged(path, f"a bad checksum at byte {end}, before data that was acknowledged later")
+        raise damaged(path, f"a bad checksum at byte {end}, followed by data that was already acknowledged")
     return Journal(entries, end)
 
 
@@ -182,5 +182,5 @@ def newer(path: str, why: str) -> StartError:
 def _unknown_header(found: bytes, known: bytes, path: str) -> StartError:
     """Return the StartError for an unknown header. Its last byte is the format's version."""
     if found[:-1] == known[:-1] and found[-1] > known[-1]:
-        return newer(path, f"format {found[-1]}, but this version supports {known[-1]}")
-    return damaged(path, "its header does not match this version")
+        return newer(path, f"the file has format {found[-1]}, but this version supports format {known[-1]}")
+    return damaged(path, "its header is not one that this version of kbroker recognizes")

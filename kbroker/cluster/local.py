@@ -425,7 +425,7 @@ class LocalLog:
         if journal.RAFT_JOURNAL in names:
             raise StartError(
                 f"{folder} belongs to a cluster of several brokers. Start this broker with "
-                "kbroker.cluster.voters or --seed or kbroker.cluster.open=true as before, or run `kbroker "
+                "kbroker.cluster.voters, --seed or kbroker.cluster.open=true as before, or run `kbroker "
                 "recover` if the other brokers' disks are permanently lost"
             )
         self.state, self._index, self._snapshot_bytes = _read_snapshot(disk, folder, names)

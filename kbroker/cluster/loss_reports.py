@@ -49,8 +49,8 @@ def _way_back(lost: LostPartition, topic: str, copy: str, state: ClusterState) -
         return "the cluster had no restore point", ""
     if not state.backup.may_have(lost.url, lost.point):
         return (
-            f"restore point {lost.point} was the last before the loss, and is older than "
-            "kbroker.bucket.keep.ms",
+            f"restore point {lost.point} was the last before the loss, but it has expired because it is "
+            "older than kbroker.bucket.keep.ms",
             "",
         )
     last = f"restore point {lost.point} is the last before the loss"

@@ -66,11 +66,13 @@ def check_majority(
     size = len(kept) + added
     if not size:
         raise KafkaError(
-            ErrorCode.INVALID_REQUEST, "No running broker would be left to vote. Add or start a broker first."
+            ErrorCode.INVALID_REQUEST,
+            "No running broker would be left to act as a voter. Add or start a broker first.",
         )
     if 2 * len(down) >= size:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
-            f"A majority of the voters would not be running. Start broker {', '.join(map(str, down))} first, "
+            f"After this removal, too few voters would be running to form a majority. "
+            f"Start broker {', '.join(map(str, down))} first, "
             "or remove it too, or add a broker.",
         )

@@ -464,7 +464,7 @@ class BrokerOptions:
     )  # fmt: skip
     log_preallocate: bool = option(
         "log.preallocate", BOOLEAN, False, dynamic=CLUSTER_WIDE, inert=True,
-        doc="Whether to preallocate disk space for a new segment. Has no effect here.",
+        doc="Whether to preallocate disk space for a new segment. Has no effect in kbroker.",
     )  # fmt: skip
     log_message_timestamp_type: str = option(
         "log.message.timestamp.type", STRING, "CreateTime", choices=TIMESTAMP_TYPES, dynamic=CLUSTER_WIDE,

@@ -61,7 +61,8 @@ def warnings_of(done):
         (
             {"retention_ms": -1},
             "-c retention.ms=30d",
-            "retention.ms changes from unlimited to 30 d; nothing is deleted now, but 10 records will be deleted sooner",
+            "retention.ms changes from unlimited to 30 d; nothing is deleted now, but 10 records will be deleted sooner "
+            "than with the current settings",
         ),
         (
             {"retention_ms": -1},
@@ -175,10 +176,14 @@ def test_a_disk_limit_that_is_already_exceeded_names_the_broker(run, monkeypatch
         (
             "describe-configs --topic orders",
             "-c retention.ms=1h",
-            "may delete records, which cannot be counted",
+            "may delete records, and counting them failed",
         ),
         ("describe-configs --cluster", "--unset retention.ms", "needs DESCRIBE_CONFIGS on the cluster"),
-        ("describe --cluster", "-c retention.bytes=1", "the loss in 1 partition cannot be counted"),
+        (
+            "describe --cluster",
+            "-c retention.bytes=1",
+            "the records to be deleted from 1 partition cannot be counted",
+        ),
     ],
 )
 def test_a_user_who_may_not_count_is_warned_and_makes_the_change(broker, run, acl, change, words):

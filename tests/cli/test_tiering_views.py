@@ -126,7 +126,7 @@ def test_the_status_names_the_broker_whose_url_differs_whichever_is_the_controll
 
     found = differing_urls(SimpleNamespace(backups=backups, bucket_urls=urls))
 
-    assert found.startswith("the prefix is s3://b/prod, but broker 2 has s3://b/prdo:")
+    assert found.startswith("the cluster's bucket prefix is s3://b/prod, but broker 2 has s3://b/prdo.")
 
 
 @pytest.mark.parametrize(
@@ -135,7 +135,7 @@ def test_the_status_names_the_broker_whose_url_differs_whichever_is_the_controll
         (["retention.bytes=1"], "about 2 of 2 records will be deleted"),
         (
             ["remote.storage.enable=false", "remote.log.delete.on.disable=true"],
-            "about 2 records that only the bucket has will be deleted",
+            "about 2 records stored only in the bucket will be deleted",
         ),
     ],
 )

@@ -71,12 +71,15 @@ def test_a_tail_of_zeros_is_cut():
 
 
 def test_a_file_of_another_kind_is_refused():
-    with pytest.raises(StartError, match="its header does not match this version"):
+    with pytest.raises(StartError, match="its header is not one that this version of kbroker recognizes"):
         j.read_journal(b"something else", "journal")
 
 
 def test_files_of_a_newer_format_are_refused_with_the_version_to_start():
-    refusal = r"newer version \(format 2, but this version supports 1\)\. Start the version that wrote it"
+    refusal = (
+        r"newer version \(the file has format 2, but this version supports format 1\)\. "
+        r"Start the version that wrote it"
+    )
     with pytest.raises(StartError, match=refusal):
         j.read_journal(b"kbroker\x02" + ONE, "journal")
     snapshot = j.snapshot_file(1, 1, b"state").replace(b"\x01", b"\x02", 1)
@@ -102,7 +105,9 @@ def test_a_damaged_snapshot_is_refused(at):
     data = bytearray(j.snapshot_file(7, 2, b"state"))
     data[at] ^= 0x10
 
-    with pytest.raises(StartError, match=r"snapshot is damaged|format 17, but this version supports 1"):
+    with pytest.raises(
+        StartError, match=r"snapshot is damaged|format 17, but this version supports format 1"
+    ):
         j.read_snapshot(bytes(data), "snapshot")
     with pytest.raises(StartError, match="snapshot is damaged"):
         j.read_snapshot(bytes(data[:at]), "snapshot")

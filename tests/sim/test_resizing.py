@@ -106,7 +106,11 @@ def test_a_leaving_broker_stops_cleanly_and_takes_no_replica_meanwhile(four):
     "broker, code, words",
     [
         (9, ErrorCode.BROKER_ID_NOT_REGISTERED, "the cluster has 0, 1, 2, 3"),
-        (3, ErrorCode.INVALID_REQUEST, "wide-0: 4 replica(s) need as many brokers, but only 3 can host them"),
+        (
+            3,
+            ErrorCode.INVALID_REQUEST,
+            "wide-0: the replication factor is 4, but only 3 broker(s) can host a replica",
+        ),
     ],
 )
 def test_a_removal_that_cannot_end_is_refused_at_once(four, broker, code, words):

@@ -503,7 +503,9 @@ def test_an_old_copy_and_a_former_voter_that_have_elected_a_controller_both_end_
 
     assert [None] * 3 == [each.error for each in cluster]
     for broker in sim[0], sim[1]:
-        assert "diverged. If no client has, remove that folder so that this broker joins" in str(broker.error)
+        assert "directory. If no client has, remove that folder so that this broker joins" in str(
+            broker.error
+        )
         broker.remove("cluster")
     sim.start()
     assert [b"a"] == sim.wait(sim.client.values("t"))

@@ -138,7 +138,8 @@ async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
             "topic alter", topic, options=["--config", "cleanup.policy=compact"]
         )
         raise ClientError(
-            f"retention would delete the receipts in {topic}, and their jobs would be sent twice. Run `{compacting}`"
+            f"the receipts in {topic} record which jobs were resent, but the topic's cleanup.policy lets "
+            f"retention delete them, so jobs could be sent twice. Run `{compacting}`"
         )
 
 

@@ -161,7 +161,9 @@ class Lookup:
                 f"the schema registry at {self._catalog.registry.settings} is slow to respond. Try again"
             )
         if self._misses >= MISSES_MAX:
-            return ClientError(f"the schema registry is no longer queried after {MISSES_MAX} unknown ids")
+            return ClientError(
+                f"the schema registry is no longer queried, because {MISSES_MAX} schema id lookups failed"
+            )
         return None
 
     def _take(self, id: SchemaId, found: Known | ClientError | None) -> None:

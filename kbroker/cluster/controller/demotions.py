@@ -138,7 +138,7 @@ class Demotions:
         # The speed of a sound disk dips too, while it syncs the segments behind its journal.
         if not delays.catching_up and now - self._records[broker.epoch].outpaced_since >= SLOW_SECONDS:
             speed = f"{size_text(int(delays.disk_bytes_per_second))}/s"
-            why = f"its disk wrote {speed}, while its peers' disks wrote at least {SLOW_TIMES:.0f} times as much"
+            why = f"its disk wrote {speed}, while its peers' disks wrote at least {SLOW_TIMES:.0f} times as fast"
             return self._demote(broker, why, "check its disk", now)
         if self._is_merely_overloaded(broker, delays, now):
             delays = replace(delays, disk=0.0)
@@ -148,7 +148,7 @@ class Demotions:
             counts = cause.counts_in_catch_up or not delays.catching_up
             if counts and seconds >= max(SLOW_SECONDS, SLOW_TIMES * usual):
                 why = (
-                    f"{cause.symptom} for {seconds:.0f} s of {WINDOW_SECONDS:.0f} s, compared with "
+                    f"{cause.symptom} for {seconds:.0f} s out of {WINDOW_SECONDS:.0f} s, compared with "
                     f"{usual:.0f} s on its peers"
                 )
                 return self._demote(broker, why, cause.cure, now)

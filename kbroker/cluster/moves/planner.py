@@ -106,8 +106,8 @@ def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) ->
     if not mates:
         factor, brokers = len(placed.planned), len({*staying, *layout.uncordoned})
         return (
-            f"{factor} replica(s) need as many brokers, but only {brokers} can host them. Add or uncordon a "
-            "broker, or lower the replication factor"
+            f"the replication factor is {factor}, but only {brokers} broker(s) can host a replica. "
+            "Add or uncordon a broker, or lower the replication factor"
         )
     # A rebuild takes any rack. A removal waits for a broker that keeps the spread, if the cluster has one.
     mates_max = max(min(mates.values()), layout.rack_mates(placed.planned, old, without=old))

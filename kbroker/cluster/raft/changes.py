@@ -129,5 +129,6 @@ class VoterChanges:
             missing = ", ".join(map(str, voters.without(*ready)))
             raise KafkaError(
                 ErrorCode.NOT_ENOUGH_REPLICAS,
-                f"A majority of the new voters would not be running. Start broker {missing} first.",
+                f"After this change, too few voters would be running to form a majority. "
+                f"Start broker {missing} first.",
             )

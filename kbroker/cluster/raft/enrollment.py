@@ -202,17 +202,17 @@ class Enrollment:
                 f"{forming.brokers(self.divergence.holders)} does not have, because some voters were "
                 "started from outdated copies of their data directories. To keep this broker's metadata "
                 "log, stop all brokers and run `kbroker recover` on its directory. To keep the other "
-                "brokers' log instead, start this broker on an empty data directory if clients have "
-                "written to it since the logs diverged. If no client has, remove that folder so that this "
-                "broker joins the others"
+                "brokers' log instead, check whether clients have written to this broker since the logs "
+                "diverged. If so, start this broker on an empty data directory. If no client has, remove that "
+                "folder so that this broker joins the others"
             )
         no_log = not self._may_form and forming.has_no_log(node_id, voters, standings)
         if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):
             return self._damage or StartError(
                 f"the data directory contains partitions, but neither {self._folder} nor another broker has "
-                "a metadata log with their topics. Start a member of its cluster first, or put that folder "
-                "back. If neither is possible, start this broker once as a standalone broker so that it "
-                "adopts the partitions"
+                "a metadata log with their topics. First start another broker of the original cluster, or "
+                "restore that folder. If neither is possible, start this broker once as a standalone broker "
+                "so that it adopts the partitions"
             )
         why = forming.refusal(node_id, voters, standings, self._folder)
         return None if why is None else StartError(why)

@@ -34,8 +34,8 @@ class Damaged(StartError):
     def __init__(self, path: str, why: str) -> None:
         super().__init__(
             f"{path} is damaged ({why}). Start this broker while the other voters are running, so that it "
-            "copies the metadata log from them. Without a majority, recover from another broker's directory "
-            "or restore a copy"
+            "copies the metadata log from them. If no majority of the voters is left, run `kbroker recover` "
+            "on another broker's data directory, or restore a copy"
         )
         self.why = why
 
@@ -156,14 +156,15 @@ def read(data: bytes, path: str) -> Stored:
     if not data.startswith(HEADER):
         if data.startswith(HEADER[:-1]) and data[: len(HEADER)] > HEADER:
             raise journal.newer(
-                path, f"format {data[len(HEADER) - 1]}, but this version supports {HEADER[-1]}"
+                path,
+                f"the file has format {data[len(HEADER) - 1]}, but this version supports format {HEADER[-1]}",
             )
         raise Damaged(path, "its header is wrong")
     bodies, end = journal.whole_frames(data, len(HEADER))
     if not bodies:
         raise Damaged(path, "its snapshot has a bad checksum")
     if journal.was_synced(data, end):
-        raise Damaged(path, f"a bad checksum at byte {end}, before data that was acknowledged later")
+        raise Damaged(path, f"a bad checksum at byte {end}, followed by data that was already acknowledged")
     try:
         head = msgspec.msgpack.decode(bodies[0][1:], type=Head)
         writes = [head.write, *(msgspec.msgpack.decode(body[1:], type=Write) for body in bodies[1:])]

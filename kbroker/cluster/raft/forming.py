@@ -97,10 +97,10 @@ def _refusal_of_single(node_id: int, founders: Voters, others: Standings, folder
         )
     if holders := [id for id, each in others.items() if each.origin]:
         return (
-            f"{holds}, and a cluster exists on {brokers(holders)}. Use an empty data directory to join that "
-            "cluster, or remove that folder if this directory is a restored copy. If you ran `kbroker "
-            "recover` on this directory, keep it, and remove the `cluster` folder on the other brokers "
-            "instead"
+            f"{holds}, and a cluster exists on {brokers(holders)}. If you ran `kbroker recover` on this "
+            "data directory, keep it, and remove the `cluster` folder on the other brokers. If this data "
+            "directory is only a restored copy, remove that folder on this broker. Use an empty data directory "
+            "to join that cluster in any other case"
         )
     return None
 
@@ -137,8 +137,8 @@ def obstacle(voters: Voters, standings: Standings) -> str:
     lost = [id for id, each in answered.items() if each.learning or not each.origin]
     if not voters.is_majority(voters.without(*lost)):
         return (
-            f"{brokers(lost)} lost the cluster's log, and the others are not a majority. Bring the disks "
-            f"back, or {_RECOVER}. The log is on {brokers(holders)}"
+            f"{brokers(lost)} lost the cluster's log, and the remaining voters are not a majority. "
+            f"Reattach the original disks, or {_RECOVER}. The log is on {brokers(holders)}"
         )
     abstaining = f", not counting {brokers(lost)} with a new or restored disk" if lost else ""
     return f"an election needs {voters.majority} of {len(voters)} voters{abstaining}"

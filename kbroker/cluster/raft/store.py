@@ -302,7 +302,9 @@ def _read_whole(data: bytes, marked: Synced | None, path: str) -> format.Stored:
         raise format.Damaged(path, "its header is wrong")
     stored = format.read(data, path)
     if marked is not None and stored.snapshot.index <= marked.snapshot_index and not marked.is_start_of(data):
-        raise format.Damaged(path, f"it differs from the {marked.size} bytes that were synced")
+        raise format.Damaged(
+            path, f"its content differs from the {marked.size} bytes that were synced to it earlier"
+        )
     return stored
 
 

@@ -62,7 +62,11 @@ def test_the_last_broker_of_a_rack_can_be_removed():
 @pytest.mark.parametrize(
     "replicas, fault, words",
     [
-        ((0, 1, 2, 3, 4), lambda stage: None, "5 replica(s) need as many brokers, but only 4 can host them"),
+        (
+            (0, 1, 2, 3, 4),
+            lambda stage: None,
+            "the replication factor is 5, but only 4 broker(s) can host a replica",
+        ),
         ((3,), lambda stage: stage.fence(3), "no leader to copy from. Start broker 3"),
         ((0, 1, 2, 3), lambda stage: stage.restart(4, cordoned=True), "uncordon a broker"),
         ((0, 1, 2, 3), lambda stage: stage.free_bytes.update({4: DISK_BYTES // 5 + 999}), "over 80% full"),
