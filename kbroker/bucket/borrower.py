@@ -141,7 +141,8 @@ class Borrower:
                 )
             if done.refused_earlier:
                 raise BucketRefused(
-                    f"Only earlier restore points need these records ({done.refused_earlier}). Grant the "
+                    "Some records could not be copied, but only older restore points need them "
+                    f"({done.refused_earlier}). Grant the "
                     "brokers read access to the former prefix, or wait until those points expire "
                     "(kbroker.bucket.keep.ms)"
                 )

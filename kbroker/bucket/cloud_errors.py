@@ -46,7 +46,8 @@ _IDENTITY_FIXES = {
         "check that the Google service account exists, and that Workload Identity binds the pod's service "
         "account to it"
     ),
-    "az": "check that the identity of AZURE_CLIENT_ID exists, and that it is assigned to this machine or pod",
+    "az": "check that the identity specified by AZURE_CLIENT_ID exists, and that it is assigned to this "
+    "machine or pod",
 }
 _KMS_RIGHTS = {
     "s3": "the brokers' role has kms:GenerateDataKey and kms:Decrypt on the key",
@@ -321,7 +322,7 @@ class ErrorNames:
             fix = f"check that the key exists and is enabled, and that {_KMS_RIGHTS[scheme]}"
             return "the bucket's KMS key cannot be used", fix
         if code == "RequestTimeTooSkewed":
-            return "the store refuses this machine's time", "correct the system clock"
+            return "this machine's clock differs too much from the store's", "correct the system clock"
         if code == "InvalidRequest" and "Object Lock" in message:
             return "Object Lock requires checksums", "set AWS_CHECKSUM_ALGORITHM=sha256"
         if status in ("401", "403") or code in ("AccessDenied", "ExpiredToken", "InvalidToken"):

@@ -264,7 +264,10 @@ def _summary_in(name: str, data: memoryview) -> tuple[Summary, memoryview]:
     section, rest = _next_section(name, _after_head(name, data, _POINT_MAGIC))
     summary = _decode(name, section, _summary_decoder)
     if summary.number != point_number(name):
-        raise ObjectDamaged(f"{name} contains restore point {summary.number}. It may have been renamed")
+        raise ObjectDamaged(
+            f"{name} contains restore point {summary.number}, which does not match its name. It may have "
+            "been renamed"
+        )
     return summary, rest
 
 
@@ -274,7 +277,8 @@ def _after_head(name: str, data: memoryview, magic: bytes) -> memoryview:
     version = _HEAD.unpack_from(data)[1]
     if version != VERSION and (magic, version) != (_POINT_MAGIC, VERSION_WITH_ARCHIVES):
         raise ObjectDamaged(
-            f"{name} has format {version}. It is damaged, or needs a newer version of kbroker"
+            f"{name} has format {version}, which is not supported. It is damaged, or needs a newer "
+            "version of kbroker"
         )
     return data[_HEAD.size :]
 

@@ -156,8 +156,9 @@ class LostObjects:
         lead = "What to do:"
         if is_borrowing and self.needs_operator:
             lead = (
-                "If another copy of these disks has used the former prefix, keep all records, stop both clusters, "
-                "and run `kbroker recover --bucket` with that prefix. Otherwise,"
+                "If a second cluster, started from a copy of these disks, has used the former "
+                "prefix, keep all records. In that case, stop both clusters, and run `kbroker "
+                "recover --bucket` with that prefix. Otherwise,"
             )
         self._described = (
             f"{self._lacking(Loss(*key, first.base, first.end))}{cause}. Run `kbroker backup verify "

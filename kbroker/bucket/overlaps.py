@@ -49,8 +49,8 @@ def _warning(own: BucketUrl, former: BucketUrl) -> str:
             "would also delete the current backup"
         )
     return (
-        f"{own} begins with the name of the former prefix {former}. Keep the former prefix until `kbroker "
-        f"backup now` and then `kbroker backup verify {own}` have succeeded, and no other cluster reads it. "
-        f"If you then delete it, specify {former}/ with the trailing slash. Some tools would otherwise "
-        "delete both"
+        f"{own} begins with the name of the former prefix {former}, so some tools would delete both "
+        "together. Keep the former prefix until `kbroker backup now` and then `kbroker backup verify "
+        f"{own}` have succeeded. Also make sure that no other cluster reads it. To delete only the "
+        f"former prefix, specify {former}/ with the trailing slash"
     )

@@ -276,7 +276,8 @@ class OwnPoints:
             summary = foreign.summary
             if same_cluster_id(summary.cluster_id, state.cluster_id) and summary.number > state.backup.newest:
                 hint += (
-                    ". If these disks are an older copy, stop the brokers and run `kbroker recover` first. "
+                    ". Two clusters have run on copies of the same disks. If these disks are an "
+                    "older copy, stop the brokers and run `kbroker recover` first. "
                     "If they are the original, stop the copied cluster now and then change the prefix. "
                     "Once the copied cluster has run for longer than its kbroker.bucket.keep.ms, it can "
                     "delete objects that contain this cluster's tiered records. After that, you can only "

@@ -60,7 +60,7 @@ class ShutdownReporter:
         phase = max(phase, Phase.DRAINING) if self._health.is_draining else phase
         advised = partial(self._advised, leader, phase)
         if controller.feature_level < features.POINTS_ON_DEMAND:
-            return advised(Advice("the controller runs an earlier version"))
+            return advised(Advice("the controller runs an earlier version of kbroker"))
         self._in_flight.add(leader)
         self._context.calls.call(leader, REPORT, Report(own.id, own.epoch, phase), advised)
 

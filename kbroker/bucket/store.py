@@ -109,7 +109,7 @@ def read_decoded(name: str, get: Callable[[], Buffer], decode: Callable[[Buffer]
     except ObjectDamaged:
         if (len(data), zlib.crc32(data)) == first:
             raise
-    raise BucketUnavailable(f"{name} was damaged in transit: two reads differ")
+    raise BucketUnavailable(f"{name} was damaged in transit: reading it twice returned different data")
 
 
 def has_object(bucket: Bucket, name: str, size: int = 0) -> bool:

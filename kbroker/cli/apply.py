@@ -102,7 +102,8 @@ def file_options(command: Callable[..., None]) -> Callable[..., None]:
         click.option(
             ALLOW_OUTSIDE_SCHEMAS,
             is_flag=True,
-            help="Allow a file in a git work tree to refer to schemas outside that tree or in .git.",
+            help="Allow schema paths that point outside the file's git work tree, or into its .git "
+            "directory.",
         ),
         without_option(SECTIONS),
         registry_option("The schema registry to use if the file has schemas. Defaults to localhost:8081"),
@@ -152,9 +153,9 @@ def _print_json_schema(ctx: click.Context, param: click.Parameter, is_given: boo
 @click.option(
     "--dev",
     is_flag=True,
-    help="Adapt the file to a development cluster. Limits replicas to the number of brokers. Skips "
-    "ACLs if there is no authorizer, schemas if there is no registry, and users whose password "
-    "is missing.",
+    help="Adapt the file to a development cluster. Limits replicas to the number of brokers. Skips users "
+    "whose password is missing. Also skips ACLs if there is no authorizer, and schemas if there is "
+    "no registry.",
 )
 @click.option(
     "--json-schema",

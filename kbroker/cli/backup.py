@@ -75,7 +75,8 @@ POINTS = Table(
     Column(
         "bytes",
         "SIZE",
-        "The size of the restore point's records in bytes, excluding records that exist only in the bucket.",
+        "The size of the restore point's records in bytes, excluding tiered records that exist only "
+        "in the bucket.",
         SIZE,
     ),
     Column("why", "WHY", "The reason why the restore point is partial or damaged.", PROSE),

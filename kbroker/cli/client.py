@@ -35,7 +35,12 @@ CLIENTS = Table(
     "One row for each client, busiest first. The JSON document also has `gaps` (a message for each "
     "broker whose client list is incomplete), `topic_gaps` (why topics or groups may be missing) and "
     "`window_seconds` (how long topics and groups stay listed after their last use).",
-    Column("client_id", "client id", "The client id of the latest request.", forms=(TERMINAL,)),
+    Column(
+        "client_id",
+        "client id",
+        "The client id that the client sent in its latest request.",
+        forms=(TERMINAL,),
+    ),
     Column("user", "user", "The user name, as used in quotas. Not set until the client has logged in."),
     Column(
         "client_id",

@@ -309,8 +309,9 @@ def _authorities_in_folder(folder: str) -> str:
     texts = [_read(path, "ssl.ca.location") for path in paths if os.access(path, os.R_OK)]
     if not texts:
         raise ClientError(
-            f"ssl.ca.location={folder} is a directory without readable certificates under hashed names. "
-            "Specify the CA file, set the option to probe to use the system's CAs, or run `openssl rehash` on "
+            f"ssl.ca.location={folder} is a directory, but contains no readable certificates with "
+            "OpenSSL's hashed file names. Specify the CA file, set ssl.ca.location=probe to use the "
+            "system's CAs, or run `openssl rehash` on "
             "the directory"
         )
     return "\n".join(texts)

@@ -36,7 +36,7 @@ def _header_conditions(
     for name, equals, _ in parts:
         if ":" in name and not equals:  # a header's name may have a colon
             hint = (
-                f"-H {name} matches a header with that name. To match a header value, use -H "
+                f"-H {name} is read as a header name, including the colon. To match a header value, use -H "
                 f"{name.replace(':', '=', 1)}"
             )
             click.echo(printable(f"warning: {hint}"), err=True)
@@ -60,7 +60,7 @@ def _header_conditions(
     "--until",
     metavar="WHERE",
     callback=positions.parsed_option,
-    help="Exit before this offset or time, in the same format as --from. Implies --stop-at-end.",
+    help="Stop just before this offset or time. Accepts the same formats as --from. Implies --stop-at-end.",
 )
 @click.option(
     "-p",
@@ -99,7 +99,8 @@ def _header_conditions(
     "keys",
     multiple=True,
     metavar="KEY",
-    help="Print only records with exactly this key. 1003 matches both the string and the integer. Repeat "
+    help="Print only records with exactly this key. A number such as 1003 matches both a string key and "
+    "an integer key. Repeat "
     "the option to match any of several keys.",
 )
 @click.option(
@@ -133,8 +134,8 @@ def _header_conditions(
     multiple=True,
     metavar="JMESPATH",
     callback=_not_blank,
-    help="Print only records for which this expression over key, value, headers, partition, offset and timestamp "
-    "is true. Repeatable.",
+    help="Print only records for which this expression is true. It can use key, value, headers, "
+    "partition, offset and timestamp. Repeatable.",
 )
 @click.option(
     "-K",
@@ -233,7 +234,9 @@ async def consume(
     has_keys = key_separator is not None or form is not None or session.json
     conditions = (keys, headers, values, texts, expressions)
     if key_as is not None and not has_keys and not any(conditions):
-        raise click.UsageError("--key-as needs keys in the output. Add -K SEPARATOR, -f FORMAT or -o json")
+        raise click.UsageError(
+            "--key-as has no effect because keys are not printed. Add -K SEPARATOR, -f FORMAT or -o json"
+        )
     printing = sink(session, key_separator, form, raw)
     if is_typed():  # an address in the environment or in a file must not change the output of scripts
         key_as, value_as = key_as or (AUTO if has_keys else None), value_as or AUTO

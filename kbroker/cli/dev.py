@@ -211,7 +211,7 @@ def _check_security(data_dir: Path | None, given: Mapping[str, str], *, secure: 
         )
     if secure and (name := conflicting_option(given)):
         raise click.UsageError(
-            f"{name} cannot be changed together with --secure. Remove it from `--set`, or run "
+            f"{name} cannot be changed when --secure is used. Remove it from `--set`, or run "
             "`kbroker init --secure` to get configuration files that you can edit."
         )
 
@@ -277,14 +277,16 @@ def _check_voters(data_dir: Path, brokers: int) -> None:
             voters = len(stored.origin.voters)
             if voters != voter_count(brokers):
                 raise click.ClickException(
-                    f"{data_dir} contains a cluster of {voters} voters. Use --brokers {voters}, or another "
+                    f"{data_dir} contains a cluster of {voters} voters, which does not match the "
+                    f"requested number of brokers. Use --brokers {voters}, or another "
                     "--data-dir"
                 )
             present = Voters(format.voter_set_of(stored).ids)
             # The journal of a further broker may be that of an earlier run.
             if path.parent.parent.name == "broker-0" and not present.is_majority(range(brokers)):
                 raise click.ClickException(
-                    f"the voters in {data_dir} are brokers {', '.join(map(str, present))}. Use --brokers "
+                    f"the voters in {data_dir} are brokers {', '.join(map(str, present))}, and too "
+                    "few of them would be started to form a quorum. Use --brokers "
                     f"{max(present) + 1}, or another --data-dir"
                 )
 

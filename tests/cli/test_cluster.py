@@ -63,7 +63,7 @@ def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_ba
         assert ["lost", "ledger", "0", str(only)] == cli("cluster", "status").rows[-1][:4]
         shown = on_terminal(process, "cluster", "status", "-b", cluster.bootstrap_servers).decode()
         assert f"{loss['restore_command']} -b {cluster.bootstrap_servers}" in shown
-        assert "Restore before kbroker.bucket.keep.ms" in shown
+        assert "restore within kbroker.bucket.keep.ms" in shown
         words = shlex.split(loss["restore_command"])[1:]
         at = words.index("--point")
         assert f"before that loss, pass --point {words[at + 1]}\n" in cli(*words[:at], "--as", "newest").err

@@ -96,7 +96,7 @@ def test_an_option_cannot_turn_security_off():
     result = CliRunner().invoke(dev, ["--secure", "--port", "0", "--set", plaintext])
 
     assert 2 == result.exit_code
-    assert "cannot be changed together with --secure" in result.output
+    assert "cannot be changed when --secure is used" in result.output
 
 
 def test_an_unrelated_directory_named_secure_is_left_alone(tmp_path):

@@ -81,7 +81,7 @@ def test_doctor_list_and_export_name_the_acls_that_a_cluster_ignores(cli, broker
     found = " ".join(cli("doctor", code=None).out.split())
 
     assert "127.0.0.0/8 ALL on LITERAL TOPIC t denies nothing" in found
-    assert "10.0.0.0/8 ALL on LITERAL TOPIC t allows nothing yet" in found
+    assert "10.0.0.0/8 ALL on LITERAL TOPIC t has no effect yet" in found
     assert "kbroker acl remove 'User:*' --host 10.0.0.0/8" in found
     assert "ignores ACLs whose host is a network range" in cli("acl", "list").err
     assert "ignores the ACL ALLOW User:* from 10.0.0.0/8" in cli("export").err

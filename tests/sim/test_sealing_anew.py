@@ -173,7 +173,7 @@ def test_after_a_switch_off_a_prefix_that_refuses_is_needed_only_until_earlier_p
         for value in "false", "true":
             sim.wait(sim.client.set_config("t", "remote.storage.enable", value))
 
-        assert "Only earlier restore points need these records (never)" in ask(sim, seconds=3).error_message
+        assert "only older restore points need them (never)" in ask(sim, seconds=3).error_message
 
         restart(sim, SECOND, SWEEPING)
         assert numbered(18) == copied(sim)

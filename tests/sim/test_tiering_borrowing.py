@@ -186,7 +186,7 @@ def test_short_reads_that_differ_are_no_loss(sim, monkeypatch, is_borrowing):
 
     problem = ask(sim).error_message
 
-    assert (0, True) == (sim[0].state.backup.lost_objects, "two reads differ" in problem)
+    assert (0, True) == (sim[0].state.backup.lost_objects, "returned different data" in problem)
     mend()
     assert 0 == ask(sim).error_code
 
@@ -384,6 +384,6 @@ def test_a_source_whose_name_begins_the_new_prefix_is_warned_of_after_the_copy()
         assert (0, True) == (response.error_code, f"{URL}/ with the trailing slash" in response.warnings[0])
         assert (
             f"Keep the former prefix until `kbroker backup now` and then `kbroker backup verify {SECOND}` have "
-            "succeeded, and no other cluster reads it"
+            "succeeded. Also make sure that no other cluster reads it"
         ) in response.warnings[0]
         assert response.warnings[0] in sim[0].lines("a former prefix overlaps")[-1]

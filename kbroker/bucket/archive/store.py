@@ -124,7 +124,10 @@ class ArchiveStore:
                 self.urls_read.add(url)
                 return data
         if not errors:
-            raise BucketRefused("the records are in a bucket. Set kbroker.bucket.url on this broker")
+            raise BucketRefused(
+                "the records are in a bucket, but no bucket is configured. Set kbroker.bucket.url on "
+                "this broker"
+            )
         raise min(errors, key=lambda each: (isinstance(each, LOSSES), isinstance(each, ObjectMissing)))
 
 

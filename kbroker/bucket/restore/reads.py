@@ -142,7 +142,10 @@ def batches_of(extent: Extent, data: memoryview) -> Iterator[RecordBatch]:
     try:
         for batch in split_batches(data):
             if batch.base_offset < end or not extent.base < batch.next_offset <= extent.end:
-                raise ProtocolError(f"the batch after offset {end} has the offset {batch.base_offset}")
+                raise ProtocolError(
+                    f"the batch after offset {end} starts at offset {batch.base_offset}, and is out of "
+                    "order or outside the expected offset range"
+                )
             end = batch.next_offset
             yield batch
     except ProtocolError as error:
@@ -155,7 +158,7 @@ def count_records(extent: Extent, data: memoryview, start: int, end: int) -> int
     for batch in batches_of(extent, data):
         if not batch.crc_ok:
             raise ObjectDamaged(
-                f"{extent.name} is damaged: the batch at offset {batch.base_offset} has a wrong CRC"
+                f"{extent.name} is damaged: the batch at offset {batch.base_offset} has an invalid CRC"
             )
         if start < batch.next_offset <= end and not batch.is_control:
             count += batch.count

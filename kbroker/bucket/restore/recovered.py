@@ -164,7 +164,8 @@ def _find(
         outcome.problem = "this broker's metadata log does not record a bucket prefix"
     elif progress.token and max(outcome.newest.values()) < progress.newest:
         outcome.problem = (
-            f"restore point {progress.newest} and later ones are not in {' or '.join(outcome.newest)}"
+            f"restore point {progress.newest} was expected, but neither it nor a newer one was found "
+            f"in {' or '.join(outcome.newest)}"
         )
     return None
 

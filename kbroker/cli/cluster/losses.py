@@ -74,10 +74,11 @@ async def reuse_offsets(session: Session, topics: tuple[str, ...]) -> None:
         waiting = await maintenance.reuse_offsets(cluster, list(topics), validate_only=True)
         for each in waiting:
             risk = (
-                f"{each.topic}-{each.partition}: offsets starting at {each.next_offset} may be reused. A "
-                "group that has committed a later offset skips new records until you reset it with "
-                "`kbroker group reset-offsets`. A mirror may copy the partition's last tiered "
-                "transactions with different outcomes"
+                f"{each.topic}-{each.partition}: offsets starting at {each.next_offset} may be "
+                "reused. If a group has committed a higher offset, it will skip new records until "
+                "you reset its offsets with "
+                "`kbroker group reset-offsets`. A mirror of this partition may show the last tiered "
+                "transactions as committed when they were aborted, or the reverse"
             )
             click.echo(printable(f"warning: {risk}"), err=True)
         if waiting:
@@ -89,7 +90,8 @@ async def reuse_offsets(session: Session, topics: tuple[str, ...]) -> None:
     ended = [f"{each.topic}-{each.partition}" for each in waiting]
     if cluster.silent and not ended:
         raise Failure(
-            "no waiting partitions were found, but some brokers did not respond. Run the command again "
+            "no partitions were found to be waiting for the bucket, but some brokers did not "
+            "respond. Run the command again "
             "when all brokers are reachable"
         )
     session.done(

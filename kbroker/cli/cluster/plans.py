@@ -128,9 +128,10 @@ def deletions(plan: DescribeMovesResponse) -> str:
         return ""
     return (
         "no broker has enough free space, so some brokers will delete their oldest records from all "
-        "replicas, even if the records have not been consumed (kbroker.retention.disk.percent). Newly "
-        "copied replicas count as recent, so records are deleted from the partitions that these brokers "
-        "already host, as soon as they are eligible for deletion. Expected deletions: "
+        "replicas, even if the records have not been consumed (kbroker.retention.disk.percent). A "
+        "broker treats newly copied replicas as recent data, so it deletes from the partitions that "
+        "it already hosts. Records are deleted as soon as they are eligible for deletion. Expected "
+        "deletions: "
         f"{', '.join(amounts)}"
     )
 

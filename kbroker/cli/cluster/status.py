@@ -162,7 +162,8 @@ def _show_losses(losses: Sequence[Row], commands: ClusterCommands) -> None:
     _section(tables.LOSSES, losses, rows_max=ROWS_MAX)
     if losses and on_terminal():
         click.echo(
-            "The only replica of each of these partitions came back empty. Restore what you need, then "
+            "The only replica of each of these partitions was empty when its broker restarted. "
+            "Restore what you need, then "
             "clear the alert:"
         )
         accept = commands.line("cluster accept-loss")
@@ -170,7 +171,8 @@ def _show_losses(losses: Sequence[Row], commands: ClusterCommands) -> None:
             click.echo(f"  {printable(command)}")
         if any(each["restore_command"] for each in losses):
             click.echo(
-                "Restore before kbroker.bucket.keep.ms (one day by default) has passed since the loss."
+                "Restore points expire, so restore within kbroker.bucket.keep.ms (one day by "
+                "default) of the loss."
             )
 
 

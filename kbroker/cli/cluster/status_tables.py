@@ -75,8 +75,10 @@ SATURATED = Table(
     json_field(
         "waiting_producers", "The number of producer connections that had to wait in the last few seconds."
     ),
-    json_field("waiting_leaders", "The leaders from which replication was delayed by this disk."),
-    json_field("slowed_for", "The lagging followers for which the broker is throttling its producers."),
+    json_field(
+        "waiting_leaders", "The leaders whose records this broker was slow to replicate because of its disk."
+    ),
+    json_field("slowed_for", "The followers whose lag is causing the broker to throttle its producers."),
     Column("reason", "reason", "What is waiting for the disk, and how to fix that.", PROSE),
     under="saturated_disks",
     label="saturated",
@@ -183,7 +185,7 @@ TIERING = Table(
     Column(
         "partition_count",
         "tiered partitions",
-        "The number of tiered partitions whose leaders respond.",
+        "The number of tiered partitions, excluding any whose leader did not respond.",
         NUMBER,
     ),
     Column("local_bytes", "local", "The bytes of tiered partitions on the leaders' disks.", SIZE),
@@ -192,7 +194,8 @@ TIERING = Table(
     Column(
         "lost_objects",
         "lost objects",
-        "The number of objects found missing by the last bucket scan or during a copy.",
+        "The number of objects found missing by the last bucket scan, or while copying from a "
+        "previous bucket prefix.",
         NUMBER,
     ),
     Column("problem", "reason", "What to do if objects are lost.", PROSE),
@@ -204,7 +207,12 @@ TIERING_STALLS = Table(
     Column("topic", "stalled topic", "The topic's name."),
     _PARTITION,
     _UNSEALED,
-    Column("unsealed_seconds", "for", "The seconds since the oldest waiting segment was closed.", SECONDS),
+    Column(
+        "unsealed_seconds",
+        "for",
+        "How long the oldest closed segment has been waiting to be tiered, in seconds.",
+        SECONDS,
+    ),
     Column("reason", "reason", "The cause of the stall.", PROSE),
     under="tiering_stalls",
     label="tiering-stall",
@@ -226,7 +234,7 @@ BORROWING = Table(
     Column(
         "reason",
         "reason",
-        "A warning to keep the previous prefixes, and the error if copying is failing.",
+        "A warning not to delete the previous prefixes. If copying is failing, the error is included.",
         PROSE,
     ),
     under="borrowing",

@@ -79,7 +79,7 @@ class Report:
             str(each.broker_id) for each in plan.brokers if each.is_voter and each.broker_id in plan.leaving
         ]
         if voting:
-            progress += f", and the vote of broker {', '.join(voting)}"
+            progress += f", and the controller quorum membership of broker {', '.join(voting)}"
         if progress != self._progress and now >= self._next_line_at:
             self._progress = progress
             self._next_line_at = now + (POLL_SECONDS_MAX if sys.stderr.isatty() else LOG_LINE_SECONDS)

@@ -11,7 +11,7 @@ from kbroker.security.acls import AclFilter, Permission
 
 _EFFECTS = {
     Permission.DENY: "denies nothing",
-    Permission.ALLOW: "allows nothing yet, and will let clients in after an upgrade",
+    Permission.ALLOW: "has no effect yet, but will grant access after the cluster is upgraded",
 }
 
 
@@ -29,7 +29,9 @@ async def check_acls(cluster: Cluster) -> list[Finding]:
                 "acl remove", found[0].principal, options=["--host", found[0].host]
             )
             cure = (
-                acls.UPGRADE if permission is Permission.DENY else f"if you do not want that, run `{removal}`"
+                acls.UPGRADE
+                if permission is Permission.DENY
+                else f"if you do not want to grant this access, run `{removal}`"
             )
             findings.append(warning("ACLs", f"{found[0].in_a_line()} {effect}{more}", cure))
     return findings

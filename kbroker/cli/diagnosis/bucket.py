@@ -124,8 +124,15 @@ class _Objects:
             self._read_ranges,
             "range reads that reach or cross an object's end return the correct bytes",
         )
-        yield _Check("bucket range beyond end", tiering, self._read_beyond, "such a range has no bytes")
-        yield _Check("bucket missing key", tiering, self._read_absent, "the store reports it as missing")
+        yield _Check(
+            "bucket range beyond end",
+            tiering,
+            self._read_beyond,
+            "a read past the end of an object returns no data",
+        )
+        yield _Check(
+            "bucket missing key", tiering, self._read_absent, "a nonexistent object is reported as missing"
+        )
         yield _Check("bucket list", backup, self._list, "the objects are listed with their sizes")
         yield _Check(
             "bucket list after", backup, self._list_after, "a listing can start after a given object name"
@@ -153,7 +160,8 @@ class _Objects:
                 return warning(
                     check.name,
                     f"{self._bucket.url}/{self._stem}* is kept: {error}",
-                    "set kbroker.bucket.keep.ms above the policy's period, and delete these objects when that "
+                    "set kbroker.bucket.keep.ms above the bucket's retention period, and delete "
+                    "these objects when that "
                     "period ends",
                 )
             detail, cure = _parts_of(error)
@@ -224,7 +232,10 @@ class _Objects:
 
     def _read_beyond(self) -> str:
         if self._bucket.get(self._small, len(_CONTENT), 1):
-            return "bytes were read beyond an object's end, so a truncated object would count as complete"
+            return (
+                "the store returned data for a read past the end of an object, so a truncated object "
+                "would count as complete"
+            )
         return ""
 
     def _read_absent(self) -> str:
@@ -254,7 +265,8 @@ class _Objects:
             names = {each.name for each in self._bucket.list(FOLDER, after=self._small)}
         except BucketRefused as error:
             raise _NeedsFallback(
-                f"each backup has to list all restore points: {_parts_of(error)[0]}"
+                "the store cannot start a listing after a given name, so each backup has to list all "
+                f"restore points: {_parts_of(error)[0]}"
             ) from None
         if self._large not in names:
             return (
