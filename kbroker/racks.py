@@ -88,7 +88,10 @@ def _of_voters(
         return None
     if len(others) >= majority:
         ids = ", ".join(map(str, absent))
-        reason = f"without rack {rack} the voters would have no majority, because broker {ids} is down"
+        reason = (
+            f"if rack {rack} failed, the controller quorum would lose its majority, because broker {ids} is "
+            "down"
+        )
         return Risk(rack, Cause.ABSENT, 0, reason, f"start broker {ids}")
     reason = (
         f"without rack {rack} there would be no controller, because that rack has "

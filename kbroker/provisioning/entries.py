@@ -60,8 +60,8 @@ def definitions_in(root: Any, budget: Budget, first: Definitions | None = None) 
         )
     if (found := root.get("format", str(FORMAT))) not in (str(FORMAT), f"{FORMAT}.0"):
         raise WrongDefinition(
-            f"it has format {str(found)[:20]}, not {FORMAT}. Import it with the kbroker version that wrote "
-            "it",
+            f"it has format {str(found)[:20]}, but only format {FORMAT} is supported. Import it with the "
+            "kbroker version that wrote it",
             ("format",),
         )
     for name in root:
@@ -112,7 +112,10 @@ class _Sections:
                 self._refuse_bare_keys(value)
                 for entry in entries_in(value):
                     if key_of and (first := seen.setdefault(key_of(entry), entry)) is not entry:
-                        raise value.wrong(f"{entry} collides with the earlier {first}. Remove one of them")
+                        raise value.wrong(
+                            f"{entry} collides with {first}, which appears earlier in the file. Remove one "
+                            "of them"
+                        )
                     if len(entries) == ENTRIES_MAX:
                         raise value.wrong(
                             f"the section has more than {ENTRIES_MAX:,} entries. Split the file"

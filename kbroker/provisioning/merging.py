@@ -82,7 +82,7 @@ class Merger:
         for topic in later.topics:
             if (first := self._topics.get(topic.key, topic)).name != topic.name:
                 raise WrongDefinition(
-                    f"{topic} collides with an earlier file's {first}. Correct the name",
+                    f"{topic} collides with {first}, which is defined in a preceding file. Correct the name",
                     later.places[str(topic)],
                 )
 

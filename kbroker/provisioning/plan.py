@@ -199,14 +199,15 @@ class _Planner:
         acls = [each.entry for each in deleted if each.needs and isinstance(each.entry, Acl)]
         if denials := [acl.in_a_line() for acl in acls if acl.permission == Permission.DENY]:
             self._plan.warnings.append(
-                f"{ALLOW_WIDER_ACCESS} removes {some_names(denials)}. To keep a DENY, add it to the file"
+                f"with {ALLOW_WIDER_ACCESS}, the plan removes {some_names(denials)}. To keep a DENY ACL, "
+                "add it to the file"
             )
         if last := [acl for acl in acls if acl.permission == Permission.ALLOW]:
             removals = [command_for(acl, self._commands, removes=True) for acl in last]
             self._plan.warnings.append(
                 "the plan leaves a resource without ACLs, which opens it to everyone if "
-                "allow.everyone.if.no.acl.found is ever true. To remove the last ACLs without "
-                f"{ALLOW_WIDER_ACCESS}, run {some_names(removals)}"
+                "allow.everyone.if.no.acl.found is ever set to true. To remove the resource's last ACLs "
+                f"manually instead of passing {ALLOW_WIDER_ACCESS}, run {some_names(removals)}"
             )
 
     def _note_principals(self) -> None:
@@ -262,9 +263,9 @@ class _Planner:
         for principal, acls in pruning.outsiders(self._wanted, self._state.definitions.acls, deleted).items():
             rights = ["{operation} on {resource_type} {resource}".format_map(acl.in_words()) for acl in acls]
             self._plan.warnings.append(
-                f"{principal} {loses} {some_names(rights)}, and has other ACLs outside the file's prefixes. "
-                "If this principal belongs to another team, add its ACLs to this file, or list your own "
-                "principals in `principals`"
+                f"{principal} {loses} {some_names(rights)}. This principal also has ACLs outside the file's "
+                "prefixes, so it may belong to another team. If it does, add its ACLs to this file, or "
+                "list your own principals in `principals`"
             )
 
     def _add_acl(self, acl: Acl) -> None:
@@ -460,8 +461,8 @@ class _Planner:
                 "schema delete", f"{subject.name}@{found.latest}", options=registry
             )
             self._plan.remaining.append(
-                f"{subject} is version {found.version} of its subject, but the latest version is "
-                f"{found.latest}. Update the file, or run "
+                f"{subject} in the file matches version {found.version} in the registry, but the latest "
+                f"version is {found.latest}. Update the file, or run "
                 f"`{deletion}`{', and do the same for the versions in between' * (found.latest != found.version + 1)}"
             )
 

@@ -175,7 +175,8 @@ class Provisioner:
                     "prune them"
                 )
             raise Unconfirmed(
-                f"the cluster has changed in the meantime, and still needs this change: {change}"
+                "the cluster has changed in the meantime, so another change is needed to match the file: "
+                f"{change}"
             )
 
     async def _compare(self, choices: Choices) -> Plan:
@@ -188,7 +189,8 @@ class Provisioner:
             if self._wanted.acls and not choices.dev:
                 raise WrongDefinition(
                     "it has ACLs, which this cluster would not enforce. Set authorizer.class.name on every "
-                    "broker, or pass --without acls to open the topics to every client"
+                    "broker, or pass --without acls to skip the ACLs and leave the topics open to every "
+                    "client"
                 )
             self._skip("acls", "the cluster has no authorizer")
         for acl in await acls.ignored(cluster, self._wanted.acls):

@@ -50,8 +50,8 @@ class Subjects:
         for subject in self._wanted.schemas:
             if any(each.subject == subject.name and each.version is None for each in subject.references):
                 raise WrongDefinition(
-                    f"{subject} has its own subject among its references. Remove that reference. "
-                    f"{_TO_ITSELF}",
+                    f"{subject} lists its own subject among its references, which is not allowed. Remove "
+                    f"that reference. {_TO_ITSELF}",
                     str(subject),
                 )
             state.registered[subject.name] = await self._about(subject, self._registered(subject))
@@ -144,7 +144,8 @@ class Subjects:
             if subject.name in self._of_files:  # some registries report an invalid schema in this way
                 await self._about(subject, self._check_text(subject))
             raise WrongDefinition(
-                f"{subject} is not compatible with its subject ({'; '.join(verdict.messages or ())}). "
+                f"{subject} is not compatible with its subject's existing versions "
+                f"({'; '.join(verdict.messages or ())}). "
                 "Correct it, or change the entry's `compatibility`",
                 str(subject),
             )

@@ -140,7 +140,8 @@ class Logins:
         self._takes_tokens = OAUTHBEARER in offered
         if not (self._mechanisms or self._takes_tokens):
             raise ClientError(
-                "on a non-loopback address, users log in with their broker credentials. Point -b at a "
+                "on a non-loopback address, the registry requires users to log in with their broker "
+                "credentials, but the broker listener offers no supported SASL mechanism. Point -b at a "
                 "listener with SCRAM, PLAIN or OAUTHBEARER, or pass --insecure to allow access without a "
                 "login"
             )

@@ -152,7 +152,7 @@ async def _read_body(headers: dict[bytes, str], receive: Receive) -> bytes:
                     return bytes(body)
     except TimeoutError:
         raise Refusal(
-            Code.REQUEST_TIMEOUT, f"The request's body took more than {BODY_SECONDS_MAX:g} s"
+            Code.REQUEST_TIMEOUT, f"The request body was not received within {BODY_SECONDS_MAX:g} s"
         ) from None
     raise Refusal(Code.TOO_LARGE, f"Schema is too large: a request cannot exceed {BODY_BYTES_MAX:,} bytes")
 

@@ -93,7 +93,8 @@ def set_id_floor(state: State, floor: int) -> Change[int]:
     if not 0 <= floor < NUMBER_MAX:
         raise Refusal(
             Code.NOT_PERMITTED,
-            f"The floor must be from 0 to {NUMBER_MAX - 1}, so that at least one id remains available",
+            f"The id floor (the lower bound for new schema ids) must be from 0 to {NUMBER_MAX - 1}, so that "
+            "at least one id remains available",
         )
     highest = max(floor, state.highest_id)
     # Releases before 0.10 read only the first record.

@@ -183,8 +183,8 @@ def _next_id(state: State) -> int:
     if state.needs_floor:
         raise Refusal(
             Code.NOT_PERMITTED,
-            "The registry's topic has lost records, so a new id could already be in use by old records. Ask "
-            f"an operator to run `{FLOOR_COMMAND}`",
+            "The registry's topic has lost records, so the registry might assign a schema id that is "
+            f"already in use. Ask an operator to run `{FLOOR_COMMAND}`",
         )
     return state.highest_id + 1
 

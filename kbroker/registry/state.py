@@ -78,7 +78,7 @@ class State:
     def _apply_document(self, key: Key, fields: Document) -> None:
         number = fields.get("id" if key in (HIGHEST_ID, ID_FLOOR) else "version", 0)
         if not isinstance(number, int):
-            raise Unreadable(f"its value has {number!r} in place of a number")
+            raise Unreadable(f"its value has {number!r} where a number is expected")
         self._documents[key] = fields
         if key.kind in (CONFIG, MODE):
             self._past_settings.add((key, canonical(fields)))

@@ -42,9 +42,15 @@ def faults_of(
         faults.append(fault("retention deletes schemas", POLICY, is_ours=True))
     # An operator may lower it to get through an outage, so it rises only while enough replicas are in sync.
     if configs.get(IN_SYNC) == "1" and in_sync >= REPLICAS:
-        faults.append(fault("a schema may be acknowledged by only one replica", IN_SYNC, is_ours=True))
+        faults.append(
+            fault(
+                "a new schema could be acknowledged when only one replica has stored it",
+                IN_SYNC,
+                is_ours=True,
+            )
+        )
     if configs.get(UNCLEAN) == "true":
-        faults.append(fault("an unclean election may lose schemas", UNCLEAN))
+        faults.append(fault("an unclean leader election could lose schemas", UNCLEAN))
     if configs.get(LAG) == "0":
         faults.append(
             fault(

@@ -40,7 +40,7 @@ class Held(Enum):
     TIERED = "in tiered topics"
     YOUNG = "younger than kbroker.retention.disk.min.age.ms"
     NOT_BACKED_UP = "not backed up yet"
-    UNDECIDED = "behind an open transaction, or not committed"
+    UNDECIDED = "blocked by an open transaction, or not yet committed"
     NO_LEADER = "in partitions whose leader is missing or has refused the deletion"
     FOLLOWER = "in follower replicas, which delete records only when their leader does"
     READ_ONLY = "in topics that are being restored or mirrored"

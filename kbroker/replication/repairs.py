@@ -203,7 +203,11 @@ class Repairs:
         if obstacle is None and is_member and self._copies:
             obstacle = "this broker repairs one replica at a time"
         if obstacle is None and not self._has_room(log.size):
-            obstacle = "the disk has no room for a second copy. Free some space, or stop the broker and remove the folder"
+            obstacle = (
+                "the disk has no room for a second copy of the partition, which the repair needs. Free "
+                "some space. Alternatively, if another in-sync replica is intact, stop the broker and "
+                "remove the partition's directory"
+            )
         if obstacle is None:
             case.copy_bytes = log.size
             self._copies.append(case)

@@ -63,8 +63,8 @@ class UnknownProducers:
             return
         raise KafkaError(
             ErrorCode.NOT_ENOUGH_REPLICAS,
-            f"producer {batch.producer_id} started at sequence {sequence} after a leader change. Retry, "
-            "sending the oldest unacknowledged batch first",
+            f"producer {batch.producer_id} started at sequence {sequence} after a leader change, so earlier "
+            "batches may be missing. Retry, sending the oldest unacknowledged batch first",
         )
 
     def _end_wait_if_forgotten(self, key: _Key, partition: Partition, batch: RecordBatch) -> None:

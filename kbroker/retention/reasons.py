@@ -6,10 +6,10 @@ from kbroker.retention.feedback import LASTING_SECONDS, Feedback, Verdict
 from kbroker.retention.survey import Deletable
 from kbroker.sizes import size_text
 
-OLD_BROKER = "a broker runs an earlier version. Upgrade it"
+OLD_BROKER = "a broker runs an earlier version of kbroker. Upgrade that broker"
 COPIED_AGAIN = (
     "replicas that this broker had lost are being copied again, and no records are deleted to make room for "
-    "them. Enlarge the disk if they do not fit"
+    "them. Enlarge the disk if the replicas do not fit"
 )
 SILENT_BROKER = "a broker has not reported whether it keeps tiered records on this volume. See its log"
 ABSENT_BROKER = (
@@ -22,8 +22,9 @@ NOT_SEALED = (
 )
 _BY_VERDICT = {
     Verdict.NO_HELP: (
-        "deletions free too little space, or none. Remove the file system's snapshots, or stop the program "
-        "that is using the space. The broker periodically retries by deleting a single segment"
+        "deletions free too little space, possibly because file system snapshots or another program are "
+        "using it. Remove the snapshots, or stop that program. The broker periodically retries by deleting "
+        "a single segment"
     ),
     Verdict.OTHERS: (
         "the disk is over its limit because of something other than records (other files, the journal, a "
@@ -51,7 +52,8 @@ def reason(verdict: Verdict, feedback: Feedback, found: Deletable, percent: floa
     largest = sorted(parts.items(), key=lambda each: -each[1])
     rest = "; ".join(f"{size_text(size)} {where}" for where, size in largest if size > 0)
     return (
-        f"too few records can be deleted, so all are kept: {size_text(feedback.missing_bytes(percent))} "
+        "too few records can be deleted to bring disk usage down to the limit, so all are kept: "
+        f"{size_text(feedback.missing_bytes(percent))} "
         f"must be freed, but only {size_text(found.size_bytes)} can be. Data that cannot be deleted: "
         f"{rest}. Free that space, enlarge the disk, or raise kbroker.retention.disk.percent"
     )

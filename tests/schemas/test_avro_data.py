@@ -240,7 +240,7 @@ def doubling(levels):
             zigzag(4900) + b"\0",
             "larger than 8 MiB",
         ),
-        ("string", bytes(2 << 20), "decoded up to 1 MiB"),
+        ("string", bytes(2 << 20), "1 MiB, the limit for decoding"),
         ("int", b"\2\2", "1 extra bytes after its last field"),
         (STATE, b"\1", "the enum State has no entry at index -1"),
     ],

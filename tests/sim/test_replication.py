@@ -92,7 +92,7 @@ def test_a_batch_that_is_damaged_at_the_leader_is_not_copied(sim):
     sim.run(10)
 
     assert ([], (0,)) == (stored(sim[1]), view(sim).isr)
-    assert 1 <= len(sim[1].lines("offset 1 has a wrong CRC")) <= 2
+    assert 1 <= len(sim[1].lines("offset 1 has an invalid CRC")) <= 2
     assert [0] == view(sim).condition.damaged
 
 

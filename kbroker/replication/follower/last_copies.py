@@ -63,8 +63,8 @@ class LastCopies:
                 offsets=f"{lost[0]}-{lost[-1]}",
                 folder=folder,
                 cure=(
-                    "put the objects back, or read the folder with `kbroker dump-log` and produce the "
-                    "records you need again"
+                    "restore the missing objects to the bucket, or read the records in the folder with "
+                    "`kbroker dump-log` and resend any that you still need"
                 ),
             )
         elif self._problem != str(error):

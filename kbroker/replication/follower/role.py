@@ -359,10 +359,10 @@ class Following(FollowerRole):
         # All before the first is appended: too high an offset looks like a gap until the next batch is read.
         for batch in batches:
             if not batch.crc_ok:
-                raise ProtocolError(f"the batch at offset {batch.base_offset} has a wrong CRC")
+                raise ProtocolError(f"the batch at offset {batch.base_offset} has an invalid CRC")
             # the CRC covers neither
             if batch.base_offset < end or batch.next_offset > below or not epoch <= batch.epoch <= newest:
-                raise ProtocolError(f"the batch after offset {end} has a wrong offset or epoch")
+                raise ProtocolError(f"the batch after offset {end} has an unexpected offset or leader epoch")
             epoch, end = batch.epoch, batch.next_offset
         for batch in batches:
             log.append_fetched(batch)
@@ -451,7 +451,10 @@ class Following(FollowerRole):
                 partition=str(self.partition.tp),
                 offsets=f"{first}-{end - 1}",
                 folder=folder,
-                cure="read them with `kbroker dump-log`, produce the records you need again, then remove the folder",
+                cure=(
+                    "read the records in the folder with `kbroker dump-log`, resend any that you still "
+                    "need, then remove the folder"
+                ),
             )
         truncation = self._truncation
         if truncation is None:  # STOPPED meanwhile

@@ -59,7 +59,7 @@ class Codec(Protocol):
 def values_allowed(data: bytes) -> int:
     """Return the number of values that bytes may decode to."""
     if len(data) > DATA_BYTES_MAX:
-        raise BadData(f"this format can only be decoded up to {DATA_BYTES_MAX >> 20} MiB")
+        raise BadData(f"it is larger than {DATA_BYTES_MAX >> 20} MiB, the limit for decoding this format")
     return min(VALUES_MIN + VALUES_PER_BYTE * len(data), VALUES_MAX)
 
 

@@ -212,7 +212,8 @@ class _Inclusion:
             reasons = self._reasons(reader.properties[name], written, path)
             if reasons and not written.nodes and not is_listed:
                 reason = (
-                    "only the reader lists this property, and the writer allows any value for it. "
+                    "the reader restricts this property, but the writer does not list it and so allows any "
+                    "value. "
                     'Properties can be added to an object only if it already had "additionalProperties": '
                     "false, or with the compatibilityPolicy LENIENT"
                 )
@@ -233,7 +234,9 @@ class _Inclusion:
             if name not in required and not any(
                 each.has_default for each in with_parts([reader.properties.get(name)], self._steps)
             ):
-                reason = "only the reader requires this property, and it has no default"
+                reason = (
+                    "the reader requires this property and has no default for it, but the writer can omit it"
+                )
                 yield Incompatibility("REQUIRED_ATTRIBUTE_ADDED", below(path, f"/properties/{name}"), reason)
         for name, needed in reader.dependent_names.items():
             given = [name, *(other for each in writer.plain for other in each.dependent_names.get(name, ()))]

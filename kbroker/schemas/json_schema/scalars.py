@@ -22,7 +22,7 @@ def reasons(reader: Node, writer: Writer) -> Found:
     kinds = writer.kinds & reader.kinds
     if reader.values is not None and kinds:
         if writer.values is None:
-            yield "ENUM_ADDED", "only the reader limits the values to an enum or a const"
+            yield "ENUM_ADDED", "the reader limits the values to an enum or a const, but the writer does not"
         elif lacking := [value for key, value in writer.values.items() if key not in reader.values]:
             yield "ENUM_ARRAY_NARROWED", f"the reader does not allow the writer's values {shown(lacking)}"
     for bounds, side, sign in ((reader.lower, "lower", 1), (reader.upper, "upper", -1)):
@@ -44,9 +44,12 @@ def reasons(reader: Node, writer: Writer) -> Found:
         and "string" in kinds
         and all(each.pattern != reader.pattern for each in writer.plain)
     ):
-        yield "PATTERN_CHANGED", f"only the reader has the pattern {shown(reader.pattern)}"
+        yield (
+            "PATTERN_CHANGED",
+            f"the reader requires the pattern {shown(reader.pattern)}, but the writer does not",
+        )
     if reader.is_unique and "array" in kinds and not any(each.is_unique for each in writer.plain):
-        yield "UNIQUE_ITEMS_ADDED", "only the reader requires unique items"
+        yield "UNIQUE_ITEMS_ADDED", "the reader requires unique items, but the writer allows duplicates"
 
 
 def described(writer: Writer) -> str:

@@ -106,7 +106,10 @@ class _Evolution:
             written = writer.fields.get(number)
             if read.label == "required" and (written is None or written.label != "required"):
                 yield _reason(
-                    "REQUIRED_FIELD_ADDED", reader, read, f"only the reader requires the field {number}"
+                    "REQUIRED_FIELD_ADDED",
+                    reader,
+                    read,
+                    f"the reader requires the field {number}, but the writer does not",
                 )
             elif written is not None and (found := self._change(read, written)):
                 yield _reason(found[0], reader, read, f"the field {number} {found[1]}")
