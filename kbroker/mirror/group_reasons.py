@@ -69,7 +69,8 @@ def no_way_back(found: Finding) -> str:
 def ran_in_both(found: Finding) -> str:
     """Offer the two choices for a group that has run in both clusters."""
     return (
-        f"{_where(found)}, where it has moved since the promotion. With {option_for(REWIND_GROUP, found.group)} it reads "
+        f"{_where(found)}, where it has moved since the promotion. "
+        f"With {option_for(REWIND_GROUP, found.group)} it reads "
         f"up to {_repeated(found)} twice. With {option_for(KEEP_GROUP, found.group)} it skips those "
         "records, even if the output that it produced from them has been deleted"
     )
@@ -77,7 +78,7 @@ def ran_in_both(found: Finding) -> str:
 
 def ran_in_both_summary(found: Finding) -> str:
     """Return the facts of `ran_in_both`."""
-    return f"{_where(found)}, where it has moved. A rewind repeats up to {_repeated(found)}"
+    return f"{_where(found)}. It ran on both. A rewind repeats up to {_repeated(found)}"
 
 
 def ran_in_added(found: Finding) -> str:
@@ -136,7 +137,7 @@ def ahead_in_copy(found: Finding) -> str:
     unused = (
         ""
         if facts.choice is Choice.NONE
-        else f", and a group is {facts.choice.value} only in promoted topics"
+        else f", and its offsets can be {facts.choice.value} only in topics that are already promoted"
     )
     return f"{_where(found)}{unused}. {hint}, so that it gets the source's offsets"
 
@@ -189,8 +190,8 @@ def ran_in_unselected(found: Finding) -> str:
 def not_rewound(found: Finding) -> str:
     """Warn of a rewind that cannot be checked."""
     return (
-        f"the group {found.group} is not rewound in {some_names(found.topics)}, which the target does not have "
-        "or hides from this user"
+        f"the group {found.group} is not rewound in {some_names(found.topics)}, because those topics do not exist "
+        "on the target or are hidden from this user"
     )
 
 
@@ -264,4 +265,4 @@ def _where(found: Finding) -> str:
         for each in (facts.target_offset(place), facts.source_offset(place))
     )
     ours += " (with some later records already processed)" * (place in facts.finished_beyond)
-    return f"in {found.partition} it is {ours}, and {theirs} at the source"
+    return f"in {found.partition} it is {ours} on the target and {theirs} on the source"

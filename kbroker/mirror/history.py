@@ -84,14 +84,15 @@ def records_of(topics: Mapping[str, Topic]) -> dict[str, Record]:
 
 async def warnings(target: Side, history: History, selection: Selection, way: Way) -> list[str]:
     """Return the risks for which a command does not refuse."""
-    found = [f"not all groups could be checked for deleted results: {each}" for each in history.errors[:1]]
+    found = [f"not all groups could be checked for deleted output: {each}" for each in history.errors[:1]]
     lacks_configs = any(
         each.problem and not (each.configs or each.inherited) for each in history.topics.values()
     )
     if history.opening and (lacks_configs or await target.call(can_hide_topics)):
         found.append(
-            "this login may not see all of the target's topics. If you promote a topic for a second time, "
-            "rewind the groups that wrote to it, because this command may not detect them"
+            "this login might not be able to see all of the target's topics. "
+            "If you promote a topic for a second time, "
+            "rewind the groups that wrote to it, because this command may not detect those groups"
         )
     names = sorted(each for each in history.groups if not (selection.rewinds(each) or selection.keeps(each)))
     if names and not history.reopened:

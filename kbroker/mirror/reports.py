@@ -209,7 +209,7 @@ class Report(NamedTuple):
             )
         return [
             "Never delete a topic that is in production at the target, such as one from an earlier stage. Keep "
-            "it with --exclude, which leaves its new records at the source.",
+            "it with --exclude, but note that its new records at the source will not be copied.",
             f"{start_over} If the attempt included topics that this command does not select, select them too "
             "and repeat it with --dry-run first.",
         ]
@@ -222,17 +222,18 @@ class Report(NamedTuple):
 def loss_of_deletion(count: int | None) -> str:
     """Return the clause that follows each advice to delete a topic with so many `own_records`."""
     if count == 0:
-        return "which loses no record that only the target has"
+        return "which loses no records because the source has them all"
     records = "the records" if count is None else f"up to {counted(count, 'record')}"
-    return f"after you have saved {records} that only the target has"
+    return f"after you have saved {records} stored only on the target"
 
 
 def with_loss(advice: str, count: int | None) -> str:
     """Add the count of `own_records` to a reason that offers a deletion among other steps."""
     if count is None:
-        return f"{advice}. Deleting it loses the records that only the target has"
-    records = f"up to {counted(count, 'record')}" if count else "no record"
-    return f"{advice}. Deleting it loses {records} that only the target has"
+        return f"{advice}. Deleting it loses the records stored only on the target"
+    if not count:
+        return f"{advice}. Deleting it loses no records because the source has them all"
+    return f"{advice}. Deleting it loses up to {counted(count, 'record')} stored only on the target"
 
 
 def own_records(topic: Topic, extents: Mapping[Place, Extent], *, matches_source: bool) -> int | None:
@@ -289,7 +290,9 @@ def topic_report(name: str, facts: TopicFacts, now_ms: int) -> TopicReport:
     if action is Action.FOLLOW:
         reason = facts.freshness.abandonment(now_ms) if lag else ""
     elif lag:
-        reason = f"the source has {counted(lag, 'offset')} beyond its interrupted promotion. {COPY_ANEW}"
+        reason = (
+            f"the source has grown by {counted(lag, 'offset')} since the interrupted promotion. {COPY_ANEW}"
+        )
         reason = with_loss(reason, facts.own_records)
     else:
         reason = UNFINISHED
@@ -320,7 +323,7 @@ def _after_promotion(name: str, facts: TopicFacts, extents: Sequence[Extent]) ->
             f"--exclude. Otherwise delete {name} at the target, {loss_of_deletion(count)}. Before you do, run "
             "`kbroker mirror promote --dry-run` for advice on the other topics in the same migration"
         )
-        own = f"; only the target has up to {counted(count, 'record')}" if count else ""
+        own = f"; up to {counted(count, 'record')} only on the target" if count else ""
         return TopicReport(name, state, lag, reason, summary=change + own)
 
     if not facts.copy.comes_from(facts.original.id):
@@ -330,7 +333,7 @@ def _after_promotion(name: str, facts: TopicFacts, extents: Sequence[Extent]) ->
     lag = end - promoted_end(facts.copy)
     if lag > 0:
         return changed(
-            lag, f"the source has {counted(lag, 'offset')} beyond the promotion", facts.own_records
+            lag, f"the source has grown by {counted(lag, 'offset')} since the promotion", facts.own_records
         )
     if lag < 0 or facts.difference or any(each.lag for each in extents):
         return changed(

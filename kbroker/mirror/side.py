@@ -72,7 +72,7 @@ _RIGHTS = {
         TARGET,
         ErrorCode.TOPIC_AUTHORIZATION_FAILED,
     ): "CREATE, READ, WRITE, ALTER and ALTER_CONFIGS on the topics",
-    (TARGET, ErrorCode.GROUP_AUTHORIZATION_FAILED): "READ and DELETE on the groups, also on kbroker-mirror",
+    (TARGET, ErrorCode.GROUP_AUTHORIZATION_FAILED): "READ and DELETE on the groups, including kbroker-mirror",
     (TARGET, ErrorCode.CLUSTER_AUTHORIZATION_FAILED): "ALTER on the cluster",
 }
 
@@ -155,7 +155,7 @@ class Side:
 
     def no_records_at(self, place: Place, offset: int) -> SideError:
         """Return the error for an empty response below a partition's end."""
-        why = f"{place[0]}-{place[1]} returned no records at offset {offset}, before its end"
+        why = f"{place[0]}-{place[1]} returned no records at offset {offset}, although that is below its end offset"
         return SideError(self.name, ClientError(why))
 
     def leader_of(self, place: Place) -> Leader:

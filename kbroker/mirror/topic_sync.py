@@ -56,7 +56,7 @@ class Survey(NamedTuple):
         """Describe each followed copy with more partitions than its source. That hinders only a cut-over."""
         return {
             copy.name: f"it has {copy.partitions} partitions, and its source has {original.partitions}, so keys "
-            "would go to other partitions"
+            "would map to different partitions than at the source"
             for original, copy in self.followed
             if copy.partitions > original.partitions
         }
@@ -64,8 +64,8 @@ class Survey(NamedTuple):
     def pending_changes(self) -> list[str]:
         """Return a warning for each config and each number of partitions that the next steps change."""
         return [each for name in self.verdicts for each in self.replacements(name)] + [
-            f"the copy of {copy.name} has {copy.partitions} of its source's {original.partitions} partitions, "
-            "until a mirror adds the others"
+            f"the copy of {copy.name} has {copy.partitions} of its source's {original.partitions} partitions. "
+            "A running mirror will add the missing partitions"
             for original, copy in self.followed
             if copy.partitions < original.partitions
         ]
@@ -187,7 +187,9 @@ class TopicSync:
         return {
             name: verdicts[name]._replace(
                 action=Action.NONE,
-                reason=topics.stop_reason(f"{topics.RECREATED}, or it is not the cluster at {note.address}"),
+                reason=topics.stop_reason(
+                    f"{topics.RECREATED}, or the source is not the cluster at {note.address}"
+                ),
             )
             for (name, _), note in (await notes.load_if_allowed(self.target, stopping)).items()
             if note.address not in ("", self.source.address)
@@ -236,7 +238,7 @@ class TopicSync:
             logger.warning(
                 "the source is tiered, but the copy keeps all records on the target's disks",
                 topic=name,
-                cure="if the records may not fit, set remote.storage.enable=true on the copy",
+                cure="if those disks might be too small, set remote.storage.enable=true on the copy",
             )
         return True
 

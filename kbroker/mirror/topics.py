@@ -25,7 +25,7 @@ from kbroker.model import same_cluster_id, uuid_text
 ONE_TIME = "once"
 # The states of topics without a mark of this source.
 NEW, LEFT_OUT = "new", "left-out"
-COPY_ANEW = "Delete the copy to copy it again, or skip it with --exclude"
+COPY_ANEW = "Delete the copy so that the topic is mirrored again, or skip the topic with --exclude"
 # Redpanda's delete.retention.ms=-1 keeps tombstones for ever. Kafka has no such value, and adds this one to a timestamp.
 FOR_EVER_MS = 100 * 365 * 86_400_000
 

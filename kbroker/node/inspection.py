@@ -74,7 +74,7 @@ def _ends_well(log: PartitionLog, view: PartitionState, node_id: int) -> bool:
             return True
         # Either its offset is damaged, or the crash has interrupted the copy of a compacted log.
         if _is_counted_on(view, node_id):
-            log.damaged(Damaged(0, f"offsets from {gap} on are missing before its last batch"))
+            log.damaged(Damaged(0, f"the records between offset {gap} and its last batch are missing"))
             return False
         log.truncate_to(gap)
     except KafkaError:  # the log has said why

@@ -168,7 +168,7 @@ def _open_partition(services: Services, tp: TopicPartition, topic_id: UUID) -> W
         logger.info("folder of a deleted topic removed", partition=str(tp))
         directory.delete(tp)
     else:
-        directory.put_aside(tp, "no topic in the cluster has its id")
+        directory.put_aside(tp, "its topic id does not match any topic in the cluster")
 
 
 def _give_up_moved(directory: LogDirectory, tp: TopicPartition, leader_epoch: int, loss: Loss | None) -> None:
@@ -243,7 +243,7 @@ def check_level(state: ClusterState) -> None:
     if state.level_in_use > features.LEVEL:
         raise StartError(
             f"the cluster uses feature level {state.level_in_use}, but this version of kbroker supports only "
-            f"level {features.LEVEL}. Start the version that its brokers ran last (docs/failed-upgrade.md)"
+            f"level {features.LEVEL}. Start the kbroker version that the cluster last ran (docs/failed-upgrade.md)"
         )
 
 

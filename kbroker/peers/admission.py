@@ -65,7 +65,8 @@ def check_hello(own: Hello, other: Hello, linked: UUID | None) -> Refusal | None
         if opener.to not in (None, acceptor.node_id):
             return Refusal(
                 Kind.ADDRESS,
-                f"broker {opener.node_id} looked for broker {opener.to} at the address of broker {acceptor.node_id}",
+                f"broker {opener.node_id} tried to connect to broker {opener.to}, but the address "
+                f"belongs to broker {acceptor.node_id}",
                 "correct the address in kbroker.cluster.voters or advertised.listeners",
             )
     if linked not in (None, other.incarnation):

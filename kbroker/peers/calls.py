@@ -141,7 +141,7 @@ class _Line:
             self._waiting.pop(int.from_bytes(buffer[start:payload], "big"), None) if payload <= end else None
         )
         if call is None:
-            raise ProtocolError("a response does not match any call")
+            raise ProtocolError("a response does not match any pending request")
         call[1](bytes(buffer[payload:end]))
 
     def on_close(self, connection: Connection, error: BaseException | None) -> None:

@@ -96,5 +96,5 @@ class Histories:
 
 
 def _replaced(broker: int, by: History) -> Refusal:
-    why = f"broker {broker} has a log that `kbroker recover` has replaced"
+    why = f"broker {broker} has an old metadata log that `kbroker recover` has replaced"
     return Refusal(Kind.HISTORY, why, _REPLACED_CURE, history=by)

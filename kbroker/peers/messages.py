@@ -111,7 +111,7 @@ def frame_of(message: LinkMessage) -> bytes:
 def decode(channel: int, payload: bytes) -> LinkMessage:
     """Return the message in a frame. ProtocolError if there is none."""
     if channel != LINK_CHANNEL:
-        raise ProtocolError(f"a message on channel {channel} before the link was established")
+        raise ProtocolError(f"received a message on channel {channel} before the link was established")
     try:
         message: LinkMessage = _decoder.decode(payload)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -111,7 +111,7 @@ class Wire:
     def detach(self) -> tuple[Any, Stream | None]:
         """Give up the socket, with its stream if it has TLS."""
         if self._received:
-            raise ProtocolError("unexpected bytes after a Hello, before its response")
+            raise ProtocolError("received unexpected bytes before the Hello handshake message was answered")
         self._stop()
         return self._sock, self._stream if self._tls else None
 

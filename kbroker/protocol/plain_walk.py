@@ -137,7 +137,9 @@ class PlainWalk:
         count = self._read_int("header count")
         left = self._end - self._position
         if not 0 <= count <= left:
-            raise self._malformed("header count", f"is {count}, with {left} bytes left after the value")
+            raise self._malformed(
+                "header count", f"is {count}, which is negative or too large for the {left} bytes left"
+            )
         return count
 
     def _skip_bytes(self, field: str) -> bool:

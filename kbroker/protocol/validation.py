@@ -191,7 +191,8 @@ def check_header(view: memoryview, config: ProduceConfig) -> RecordBatch:
     count = batch.count
     if count <= 0 or batch.last_offset_delta != count - 1:
         raise invalid(
-            f"the batch has {count} records, but its last offset delta is {batch.last_offset_delta}"
+            f"the batch has {count} records, but its last offset delta is {batch.last_offset_delta}. "
+            "The count must be positive and equal to that delta plus 1"
         )
     if batch.attributes & _NOT_A_CLIENTS:
         _refuse_or_clear(batch, config)
@@ -384,7 +385,7 @@ def _no_batch(view: memoryview) -> KafkaError:
         return invalid(f"batch of {length + LOG_OVERHEAD} bytes is truncated after {left} bytes")
     if length + LOG_OVERHEAD < left:
         return invalid(
-            f"{left - length - LOG_OVERHEAD} bytes after the batch. Send exactly one batch per partition"
+            f"{left - length - LOG_OVERHEAD} unexpected bytes after the batch. Send exactly one batch per partition"
         )
     return invalid(
         f"the base offset is {int.from_bytes(view[:8], 'big', signed=True)}, but a producer must send 0"

@@ -88,8 +88,9 @@ def test_the_same_flag_at_a_later_start_needs_no_backup_any_more(backup, restore
         with restored(**options) as broker:
             assert [0, 1] == offsets(broker)
     for other in ({"kbroker_restore_at": "2029-01-01"}, {"kbroker_restore_url": f"{backup.url}2"}):
-        assert f"was restored from point 1 of {backup.url}, taken at 2027-01-15T08:00:00.000Z" in refusal(
-            restored(**other)
+        assert (
+            f"was created from restore point 1 of {backup.url}, taken at 2027-01-15T08:00:00.000Z"
+            in refusal(restored(**other))
         )
 
 
@@ -102,7 +103,7 @@ def test_flags_that_stayed_set_restore_nothing_older_than_the_own_backup(backup,
     shutil.rmtree(backup.folder)
     assert said == refusal(restored(kbroker_bucket_url=own.url))
 
-    assert f"{own.url} has point 1 of 2027-01-15T08:00:00.000Z" in said
+    assert f"{own.url} has restore point 1 of 2027-01-15T08:00:00.000Z" in said
     source, following = re.search(r"--restore (\S+) --set kbroker.bucket.url=(\S+)", said).groups()
     with restored(kbroker_restore_url=source, kbroker_bucket_url=following) as broker:
         assert [0, 1] == offsets(broker)
@@ -113,7 +114,7 @@ def test_an_own_bucket_with_a_damaged_point_or_out_of_reach_lets_no_restore_begi
     own = HandMade(tmp_path / "own")
     own.bucket.put(layout.point_name(7), b"damaged")
 
-    assert f"{own.url} has point 7, which" in refusal(restored(kbroker_bucket_url=own.url))
+    assert f"{own.url} has restore point 7, which" in refusal(restored(kbroker_bucket_url=own.url))
     unmounted = refusal(restored(kbroker_bucket_url=(tmp_path / "unmounted/own").as_uri()))
     assert re.search("kbroker.bucket.url could not be checked for newer restore points: .*mount", unmounted)
 

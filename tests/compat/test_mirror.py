@@ -151,7 +151,7 @@ def test_a_second_attempt_brings_kafkas_later_records_its_compacted_topic_and_it
     mirror("promote", "--topic", "t")
     source.produce("t", "back at Kafka")
 
-    assert "1 offset beyond the promotion" in mirror("promote", code=1).stderr
+    assert "1 offset since the promotion" in mirror("promote", code=1).stderr
     new.delete_topic("t")
     mirror("follow", "--once")
     assert [4, 4, 4, 4] == offsets()

@@ -60,8 +60,8 @@ def test_a_cut_over_brings_records_transactions_configs_and_groups_at_their_offs
     assert 3 == new.produce("t", "new")[0].offset
     assert "no topic was left to open\n" == mirror("promote").stdout
     old.produce("t", "late")
-    assert "the source has 1 offset beyond the promotion" in mirror("promote", code=1).stderr
-    assert "the source has 1 offset beyond the promotion" in mirror.status()["t"]["reason"]
+    assert "the source has grown by 1 offset since the promotion" in mirror("promote", code=1).stderr
+    assert "the source has grown by 1 offset since the promotion" in mirror.status()["t"]["reason"]
 
 
 def test_a_running_mirror_follows_all_changes_and_has_metrics(old, new, mirror):
@@ -135,7 +135,7 @@ def test_a_group_that_runs_or_is_ahead_at_the_target_keeps_its_offsets_and_must_
         mirror("promote", *" ".join(re.findall(r"--exclude-group \w+", said)).split())
 
     assert ["a", "b", "c", "d"] == values(new)
-    assert "the group rehearsed: in t-0 it is at 3, and at 2 at the source" in said
+    assert "the group rehearsed: in t-0 it is at 3 on the target and at 2 on the source" in said
     assert "the group early: it has members at the target" in said
     assert [3, None, 2] == [
         new.committed_offsets(each).get(("t", 0)) for each in ("rehearsed", "early", "waiting")
@@ -362,7 +362,7 @@ def test_the_manuals_rights_suffice_and_each_missing_one_is_named_with_its_side(
         said = promote(code=0)
 
         assert (["a"], {("t", 0): 1}) == (values(new), new.committed_offsets("g"))
-        assert "this login may not see all of the target's topics" in said
+        assert "this login might not be able to see all of the target's topics" in said
         assert "group cannot follow resets at the source" in said
         assert "the mirror's groups stay until they expire" in said
 

@@ -226,7 +226,13 @@ def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_tar
             0,
             "its promotion did not finish. Run the promotion again",
         ),
-        (f"closing old {ID}", (0, 9, 0, 7), "closing", 4, "the source has 4 offsets beyond its interrupted"),
+        (
+            f"closing old {ID}",
+            (0, 9, 0, 7),
+            "closing",
+            4,
+            "the source has grown by 4 offsets since the interrupted",
+        ),
         (
             "closing old earlier",
             (0, 9, 0, 9),
@@ -240,7 +246,7 @@ def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_tar
             (0, 9, 0, 50),
             "promoted",
             8,
-            "the source has 8 offsets beyond the promotion",
+            "the source has grown by 8 offsets since the promotion",
         ),
         (f"promoted old {ID} 20", (0, 9, 0, 50), "promoted", None, "the source has other records"),
         ("promoted old earlier 18", (0, 9, 0, 9), "promoted", 18, "it was recreated"),

@@ -62,7 +62,7 @@ def test_a_group_that_has_run_in_both_clusters_is_refused_until_one_choice_is_ma
 
     refusal = mirror("promote", code=1).stderr
 
-    assert "in t-0 it is at 8, and at 3 at the source, where it has moved. A" in refusal
+    assert "in t-0 it is at 8 on the target and at 3 on the source. It ran on both. A" in refusal
     assert re.search(
         "repeats up to 5 records\n.*--rewind-group .* Otherwise, promote with --keep-group", refusal
     )
@@ -82,7 +82,7 @@ def test_a_move_in_one_topic_counts_for_all_and_either_choice_ends_a_lag(old, ne
     go_on(new, 8, "u")
     commit(old, "g", 6)
 
-    assert "in u-0 it is at 8, and at 2" in mirror("promote", code=1).stderr
+    assert "in u-0 it is at 8 on the target and at 2" in mirror("promote", code=1).stderr
     mirror("promote", option, "g")
     assert expected == [new.committed_offsets("g")[each, 0] for each in "tu"]
     mirror("status", "--check")
@@ -100,7 +100,7 @@ def test_a_move_is_found_after_its_topic_is_copied_anew(old, new, mirror, is_sta
     commit(old, "g", 3)
     new.delete_topic("t")
 
-    assert "in u-0 it is at 8, and at 2" in mirror("promote", code=1).stderr
+    assert "in u-0 it is at 8 on the target and at 2" in mirror("promote", code=1).stderr
     mirror("promote", "--rewind-group", "g")
     assert {("t", 0): 3, ("u", 0): 2} == new.committed_offsets("g")
 
@@ -124,7 +124,7 @@ def test_a_share_group_that_has_run_in_both_clusters_is_rewound(old, new, mirror
     start_share_group(new, "g", 8)
     start_share_group(old, "g", 3)
 
-    assert "it is at 8, and at 3 at the source" in mirror("promote", code=1).stderr
+    assert "it is at 8 on the target and at 3 on the source" in mirror("promote", code=1).stderr
     mirror("promote", "--rewind-group", "g")
     assert {("t", 0): 3} == new.committed_offsets("g")
 
@@ -154,7 +154,7 @@ def test_the_jobs_behind_an_unfinished_one_count_in_both_clusters_and_are_rewoun
     finish_all_jobs_but(old, 2)
 
     assert (
-        "at 2 (with some later records already processed), and at 2 at the source"
+        "at 2 (with some later records already processed) on the target and at 2 on the source"
         in mirror("promote", code=1).stderr
     )
     mirror("promote", "--rewind-group", "g")
@@ -170,7 +170,7 @@ def test_a_rewind_to_records_that_the_target_has_deleted_is_refused(old, new, mi
     commit(old, "g", 3)
     run(new, "topic", "delete-records", "t", "--before", start, "--yes")
 
-    assert "where it has moved. A" in mirror("promote", code=1).stderr
+    assert "It ran on both. A" in mirror("promote", code=1).stderr
     assert f"would miss {start - 3} offsets" in mirror("promote", "--rewind-group", "g", code=1).stderr
     new.delete_topic("t")
     mirror("promote", "--rewind-group", "g")
@@ -322,7 +322,10 @@ def test_a_rewind_names_the_inputs_that_the_target_does_not_show(old, mirror):
 
     said = mirror("promote", "--topic", "t", "--rewind-group", "g").stderr
 
-    assert "the group g is not rewound in u, which the target does not have or hides from this user" in said
+    assert (
+        "the group g is not rewound in u, because those topics do not exist on the target or are hidden from this user"
+        in said
+    )
 
 
 def test_a_kept_group_without_traces_of_a_consumer_stays_accepted(old, mirror):
@@ -347,7 +350,7 @@ def test_a_promotion_without_a_comparison_records_the_offsets_that_were_copied(o
     assert "not be checked" not in mirror("promote").stderr
     commit(old, "g", 3)
 
-    assert "where it has moved. A" in mirror("promote", code=1).stderr
+    assert "It ran on both. A" in mirror("promote", code=1).stderr
 
 
 @pytest.mark.parametrize("cause", ["older broker", "excluded", "expired"])

@@ -157,7 +157,7 @@ def test_each_advice_to_delete_counts_the_records_that_only_the_target_has(old, 
     new.produce("t", *"xyz")
     old.produce("results", "late")
 
-    assert "saved up to 7 records that only the target has" in mirror("copy", code=1).stderr
+    assert "saved up to 7 records stored only on the target" in mirror("copy", code=1).stderr
     said = mirror("promote", code=1).stderr
     assert "delete results at the target, after you have saved up to 7 records" in said
     assert re.search(

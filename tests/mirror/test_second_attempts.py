@@ -61,7 +61,9 @@ def test_a_second_promotion_refuses_a_topic_whose_source_has_gone_on_until_it_is
     old.produce("t", "b", "c")
     old.produce("other", "d")
 
-    assert f"the topic t ({state}): the source has 2 offsets beyond" in mirror("promote", code=1).stderr
+    assert (
+        f"the topic t ({state}): the source has grown by 2 offsets since" in mirror("promote", code=1).stderr
+    )
     assert ({"t": state, "other": "following"}, 2) == (states(mirror), mirror.status()["t"]["lag"])
     mirror("follow", "--once", code=1)
     mirror("status", "--check", code=1)
@@ -96,7 +98,7 @@ def test_a_second_promotion_names_a_group_that_has_moved_at_the_source(old, new,
     mirror("promote")
     commit(old, "g", offset)
 
-    assert f"it is at 2, and at {offset} at the source" in mirror("promote", code=1).stderr
+    assert f"it is at 2 on the target and at {offset} on the source" in mirror("promote", code=1).stderr
     mirror("promote", "--exclude-group", "g")
     assert 2 == offset_of(new, "g")
 
@@ -255,7 +257,7 @@ def test_a_consumer_at_the_target_keeps_an_offset_that_the_mirror_once_wrote_too
     assert "Delete the group at the target" in mirror("promote", code=1).stderr
     assert 3 == offset_of(new, "g")
     refusal = mirror("promote", "--rewind-group", "g", code=1)
-    assert "a group is rewound only in promoted topics" in refusal.stderr
+    assert "its offsets can be rewound only in topics that are already promoted" in refusal.stderr
     assert ["delete"] == paste(refusal)
     mirror("promote")
     assert 1 == offset_of(new, "g")

@@ -169,7 +169,10 @@ def test_brokers_with_one_cluster_id_are_told_apart_and_none_stops_the_copy_of_a
 
         right("follow", "--once")
 
-        assert f"it is not the cluster at {old.bootstrap_servers}" in wrong("follow", "--once", code=1).stderr
+        assert (
+            f"the source is not the cluster at {old.bootstrap_servers}"
+            in wrong("follow", "--once", code=1).stderr
+        )
         assert "the same cluster" in circular("follow", "--once", code=1).stderr
         assert (["a"], {"t": "following"}) == (values(new), states(right))
 

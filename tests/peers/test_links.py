@@ -235,7 +235,11 @@ def test_swapped_addresses_are_named(stage):
     stage.start(0)
     member = stage.start(3, voters=stage.voters | {0: stage.voters[1], 1: stage.voters[0]})
 
-    stage.until(lambda: "looked for broker 1 at the address of broker 0" in member.links.why_missing(1))
+    stage.until(
+        lambda: (
+            "tried to connect to broker 1, but the address belongs to broker 0" in member.links.why_missing(1)
+        )
+    )
 
 
 def test_a_hello_on_a_listener_for_clients_makes_no_link(stage):

@@ -80,8 +80,9 @@ def warn_of(state: ClusterState, *, has_bucket: bool) -> None:
     """Log which prefixes a restored cluster depends on."""
     if state.former_urls:
         hint = (
-            "do not delete anything under the former prefix until `kbroker backup now` and then `kbroker "
-            "backup verify` on the new prefix have succeeded, and no other cluster reads the former prefix"
+            "do not delete anything under the former prefix yet. First run `kbroker backup now`, and then "
+            "`kbroker backup verify` on the new prefix. Once both have succeeded, you can delete the former "
+            "prefix, unless another cluster still reads it"
         )
         logger.warning(
             "tiered records are read from the source of the restore",

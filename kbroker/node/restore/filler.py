@@ -93,7 +93,7 @@ class Filler:
                     fields["transactions_aborted_in"] = aborted_in
                 if filling.log.tp.topic == GROUPS_TOPIC:
                     fields["cure"] = (
-                        "groups may have older offsets or none. Check the offsets before the consumers start"
+                        "committed offsets may be outdated or missing. Check them before you start the consumers"
                     )
                 logger.error("records not restored", **fields)
         for entry in self._point.entries if self._point is not None else ():

@@ -26,8 +26,9 @@ def objection(bucket: Bucket, *, own: BucketUrl, source: BucketUrl) -> str | Non
     keep = f". Do not empty {own}, because the only copy of tiered records may be there" if is_tiered else ""
     flags = shlex.join(["--restore", str(own), "--set", f"kbroker.bucket.url={_beside(own, source)}"])
     return (
-        f"nothing was restored, because kbroker.bucket.url already contains restore points. {own} has point "
-        f"{numbers[-1]}{time}, which may be newer than every point in {source}. To restore from there, start "
+        f"nothing was restored, because kbroker.bucket.url already contains restore points. {own} has "
+        f"restore point {numbers[-1]}{time}, which may be newer than every restore point in {source}. "
+        f"To restore from {own}, start "
         f"every broker without --at and with {flags} (in the Helm chart: bucket.restoreFrom and bucket.url). "
         f"To restore {source} anyway, set kbroker.bucket.url to an empty prefix" + keep
     )

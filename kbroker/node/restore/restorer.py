@@ -70,7 +70,7 @@ class Restorer:
             asked = self._settings.kbroker_restore_at or restore.asked_time
             if (str(self._url), asked) != (restore.url, restore.asked_time):
                 raise StartError(
-                    f"the cluster in {path} was restored from point {restore.point} of {restore.url}, taken "
+                    f"the cluster in {path} was created from restore point {restore.point} of {restore.url}, taken "
                     f"at {points.time_text(restore.time_ms)}. Omit --restore to continue with this data, or "
                     f"{_ON_EMPTY}"
                 )
@@ -108,7 +108,7 @@ class Restorer:
         except BucketError as error:
             goes_on = state.is_restoring and isinstance(error, BucketUnavailable)
             raise StartError(
-                f"{error}{'. The next start goes on with the restore' if goes_on else ''}"
+                f"{error}{'. Restart the broker to resume the restore' if goes_on else ''}"
             ) from None
         filler.name_losses()
         borrowed.warn_of(state, has_bucket=bool(self._settings.kbroker_bucket_url))

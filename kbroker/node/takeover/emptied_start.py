@@ -43,7 +43,7 @@ def fill_first_segment(disk: Disk, folder: str, config: TopicConfig, reserve: Re
             "log starts behind its empty first segment",
             file=first,
             error=str(error),
-            cure="reset groups that are below the new start to the earliest offset",
+            cure="if a group's offset is below the new log start offset, reset the group to the earliest offset",
         )
 
 

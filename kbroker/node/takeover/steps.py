@@ -87,7 +87,8 @@ def open_log(directory: LogDirectory, tp: TopicPartition, topic_id: UUID, config
         logger.warning(
             "log treated as compacted, although Kafka's cleaner-offset-checkpoint does not name it",
             partition=str(tp),
-            cure="no action is needed if its topic is compacted. Otherwise records are missing between its offsets",
+            cure="no action is needed if its topic is compacted. Otherwise, the gaps in its offsets mean "
+            "that records are missing",
         )
 
 

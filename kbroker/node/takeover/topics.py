@@ -60,6 +60,7 @@ def _check_pairs(stored: Mapping[TopicPartition, UUID], path: str) -> None:
             other = by_id.setdefault(topic_id, tp)
         if other_id != topic_id or other.topic != tp.topic:
             raise StartError(
-                f"{path} contains the folders {other} and {tp}, whose topic names and ids "
-                f"({uuid_text(topic_id)} in the latter) conflict. Move one of them elsewhere"
+                f"{path} contains the folders {other} and {tp}, which have either the same topic name with "
+                f"different topic ids, or the same id with different names ({tp} has id "
+                f"{uuid_text(topic_id)}). Move one of them elsewhere"
             )
