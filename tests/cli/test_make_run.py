@@ -55,7 +55,7 @@ def test_a_port_that_is_taken_is_told_with_what_make_needs(tmp_path):
 
     assert 2 == done.returncode
     assert f"port {port} of " in done.stderr
-    assert 'or choose another (make run ARGS="--port 9093")\n' in done.stderr
+    assert 'or choose another port (make run ARGS="--port 9093"). ' in done.stderr
 
 
 def test_an_environment_that_no_longer_finds_the_clone_proposes_make_clean(tmp_path, monkeypatch):

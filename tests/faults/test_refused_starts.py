@@ -31,7 +31,7 @@ def test_a_port_in_use_is_refused(broker, tmp_path):
     sentence = refused("--port", broker.port, "--data-dir", tmp_path / "other")
 
     assert f"port {broker.port} of " in sentence
-    assert "choose another port with --port" in sentence
+    assert "choose another port (--port)" in sentence
     assert not (tmp_path / "other").exists()
     with broker.admin() as admin:
         assert [] == admin.topics()
