@@ -12,7 +12,7 @@ import time
 
 from confluent_kafka import KafkaError, Producer
 
-from kbroker.client.config_files import LIBRDKAFKA_PRODUCER
+from kbroker.config.client_files import LIBRDKAFKA_PRODUCER
 
 DELIVERY_S_MAX = 60
 

@@ -22,7 +22,7 @@ from kbroker.errors import StartError
 from kbroker.security import preset
 
 if TYPE_CHECKING:
-    from kbroker.client.config_files import ClientAccess
+    from kbroker.config.client_files import ClientAccess
 
 SECRETS_FOLDER = "secure"
 MARKER_FILE = "kbroker-secured.txt"
@@ -110,7 +110,7 @@ class Secrets:
 
     def access(self, servers: Sequence[str]) -> ClientAccess:
         """Return what a client needs to connect to these addresses as the administrator."""
-        from kbroker.client.config_files import ClientAccess, Login
+        from kbroker.config.client_files import ClientAccess, Login
 
         path = self.path(preset.USERS_FILE)
         for line in _read(path).decode(errors="replace").splitlines():

@@ -11,8 +11,8 @@ import shutil
 import sys
 
 from kbroker.children.secured import Secrets
-from kbroker.client.config_files import client_texts
 from kbroker.client.shell import shell_line
+from kbroker.config.client_files import client_texts
 from kbroker.security.preset import ADMIN, MECHANISM
 
 PROPERTIES_FILE = "client.properties"

@@ -185,7 +185,7 @@ def _why_no_task_runs(described: Description) -> list[str]:
     # A group whose last missing topic was just created stays NotReady until its next heartbeat.
     if described.group_state == "NotReady":
         return [
-            "no tasks are running. If this persists, the topics' partition counts do not match the topology",
+            "no tasks are running. Partition counts may not match the topology",
             "check the logs of the application and the group coordinator for details",
         ]
     return []

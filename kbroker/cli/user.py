@@ -115,7 +115,7 @@ async def create(
       kbroker user create billing --password-file billing.password --client-files billing
     """
     from kbroker.client import users
-    from kbroker.client.config_files import PURPOSES
+    from kbroker.config.client_files import PURPOSES
 
     shown, password = printable(name), _new_password(session, name, password_file)
     files = (
@@ -169,7 +169,7 @@ def _client_files(
 ) -> UserFiles:
     """Prepare the files. Their mechanism defaults to the administrator's, which the listener is known to offer."""
     from kbroker.cli.setup.user_files import UserFiles
-    from kbroker.client.config_files import Login
+    from kbroker.config.client_files import Login
 
     own = session.reach.sasl
     default = own.mechanism if own and own.mechanism in MECHANISMS else MECHANISMS[-1]

@@ -18,7 +18,7 @@ _ALERTS = (
     ("CERTIFICATE_UNKNOWN", "the client certificate was rejected", Cause.CLIENT_CERTIFICATE_REFUSED),
     (
         "ALERT_HANDSHAKE_FAILURE",
-        "the handshake failed, possibly because a client certificate is required",
+        "the handshake failed, possibly because the broker requires a client certificate",
         Cause.CLIENT_CERTIFICATE_MISSING,
     ),
 )

@@ -164,10 +164,10 @@ def _topic_warnings(
             f"stall. Keep {TAKES_DEAD_LETTERS}=true on the topic, or give those groups another dead-letter topic."
         )
     if is_tiered(values) and DELETE_ON_DISABLE not in values and before.get(DELETE_ON_DISABLE) == "true":
-        unset = commands.line("config set topic", topic, options=["--unset", DELETE_ON_DISABLE])
+        command = commands.line("config set topic", topic, f"{DELETE_ON_DISABLE}=false")
         yield (
             f"Topic {topic} still has {DELETE_ON_DISABLE}=true, so a tool that replaces the topic's configs can delete "
-            f"its tiered records. Remove the config with `{unset}`."
+            f"its tiered records. To prevent this, run `{command}`."
         )
 
 

@@ -68,7 +68,7 @@ async def mirroring_of(cluster: Cluster, name: str) -> str | None:
     if mark.state is TopicState.STOPPED:
         return (
             f"{name} has stopped following the cluster {mark.cluster_id} ({mark.detail}). To keep its "
-            "records and make it writable, pass --force to `kbroker mirror promote`. To copy the topic "
+            "records and make it writable, force its promotion with `kbroker mirror promote`. To copy the topic "
             "again, delete it"
         )
     return f"{name} follows the cluster {mark.cluster_id}, and is read-only until you run `kbroker mirror promote`"

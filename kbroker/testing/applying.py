@@ -11,7 +11,6 @@ from typing import Any, NamedTuple
 
 from kbroker.bootstrap import parse_servers
 from kbroker.client.cluster import Cluster
-from kbroker.client.config_files import ClientAccess
 from kbroker.client.connection import Address, Connection
 from kbroker.client.errors import ClientError
 from kbroker.client.groups import list_all_groups
@@ -20,6 +19,7 @@ from kbroker.client.sasl import Credentials
 from kbroker.client.schemas.registry import Registry
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
+from kbroker.config.client_files import ClientAccess
 from kbroker.protocol.wire import Message
 from kbroker.provisioning.changes import Plan, Step, pairs
 from kbroker.provisioning.definitions import Definitions, Group, WrongDefinition

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from kbroker.children.secured import Secrets
-    from kbroker.client.config_files import ClientAccess
+    from kbroker.config.client_files import ClientAccess
     from kbroker.node.node import Node
     from kbroker.testing.broker_thread import BrokerThread
     from kbroker.testing.registry import SchemaRegistry

@@ -34,7 +34,7 @@ from kbroker.testing.record import Record
 from kbroker.testing.text import config_name, raise_if_refused
 
 if TYPE_CHECKING:
-    from kbroker.client.config_files import ClientAccess
+    from kbroker.config.client_files import ClientAccess
     from kbroker.testing.registry import SchemaRegistry
     from kbroker.testing.secured_client import Connector
 

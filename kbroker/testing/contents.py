@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from os import PathLike
 
     from kbroker.children.secured import Secrets
-    from kbroker.client.config_files import ClientAccess
+    from kbroker.config.client_files import ClientAccess
     from kbroker.testing.registry import SchemaRegistry
 
     FilePath = str | PathLike[str]
@@ -86,7 +86,7 @@ class Contents(ABC):
 
         With `secure=True`, they include the CA and the administrator's login.
         """
-        from kbroker.client.config_files import kafka_python_options, librdkafka_options
+        from kbroker.config.client_files import kafka_python_options, librdkafka_options
 
         if client not in CLIENTS:
             raise ValueError(f"Unknown client {client!r}. Choose one of {', '.join(CLIENTS)}.")
@@ -216,7 +216,7 @@ class Contents(ABC):
 
 def access_to(bootstrap_servers: str, secrets: Secrets | None) -> ClientAccess:
     """Return what a client needs to connect to brokers, which are secured if they have secrets."""
-    from kbroker.client.config_files import ClientAccess
+    from kbroker.config.client_files import ClientAccess
 
     servers = bootstrap_servers.split(",")
     return secrets.access(servers) if secrets else ClientAccess(servers)

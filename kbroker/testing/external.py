@@ -44,7 +44,7 @@ from kbroker.testing.text import config_text, raise_if_refused
 if TYPE_CHECKING:
     import ssl
 
-    from kbroker.client.config_files import ClientAccess
+    from kbroker.config.client_files import ClientAccess
     from kbroker.testing.group_offsets import Position
     from kbroker.testing.registry import SchemaRegistry
 

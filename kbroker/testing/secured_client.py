@@ -10,7 +10,7 @@ import secrets
 import ssl
 from functools import cache, partial
 
-from kbroker.client.config_files import ClientAccess
+from kbroker.config.client_files import ClientAccess
 from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from kbroker.security.sasl import scram
 from kbroker.testing.external import Address, ExternalBroker, Wire

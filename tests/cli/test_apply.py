@@ -745,7 +745,7 @@ def test_an_export_by_prefix_warns_of_a_prefix_that_nothing_has(applied, cli, sh
 
     done = cli("export", "--prefix", shop, "--prefix", "shpo.")
 
-    assert ["shpo."] == re.findall(r"nothing in the file has the prefix (\S+):", done.err)
+    assert ["shpo."] == re.findall(r"nothing in the file has the prefix (\S+)\. Check", done.err)
 
 
 def test_a_later_file_replaces_single_configs_and_a_refusal_names_both_lines(applied, shop):

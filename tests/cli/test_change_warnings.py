@@ -47,7 +47,7 @@ CASES = {
     "compacted topic grows": Case("topic", {"cleanup.policy": "compact,delete"}, None, None, "is compacted"),
     "dead letters disabled": Case("topic", {ACCEPTS: "true"}, ACCEPTS, "false", "no longer accept"),
     "dead letters unset": Case("topic", {ACCEPTS: "true"}, ACCEPTS, None, "no longer accept"),
-    "tiered with old consent": Case("topic", {CONSENT: "true"}, TIERED, "true", f"--unset {CONSENT} -b "),
+    "tiered with old consent": Case("topic", {CONSENT: "true"}, TIERED, "true", f"{CONSENT}=false -b "),
     "mistyped dead-letter topic": Case("group", {}, DEAD_LETTER_TOPIC, "dlq.typo", "may stall"),
     "ordinary topic for dead letters": Case("group", {}, DEAD_LETTER_TOPIC, "dlq.plain", "may stall"),
     "other dead-letter topic": Case("group", WITH_LETTERS, DEAD_LETTER_TOPIC, "dlq.b", "letters in dlq.a"),

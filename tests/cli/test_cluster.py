@@ -119,7 +119,7 @@ def test_status_and_doctor_name_an_outage_and_elect_leaders_ends_its_traces(cli,
         assert "x\nx\n" == cli("consume", "single", "-n", 2).out
         cli("topic", "delete", "single")
         status_when(cli, lambda found: "single" not in found["fragile_topics"])
-        assert "refuse writes, of strict" in cli("doctor", code=1).out
+        assert "refuse writes, in strict" in cli("doctor", code=1).out
         assert "leader election failed for safe-" in cli("cluster", "elect-leaders", "safe", code=1).err
 
         cluster.start(2)

@@ -84,7 +84,7 @@ def test_a_secret_is_neither_shown_nor_repeated(cli):
     ("args", "code", "said"),
     [
         (["get", "topic", "never-was"], 1, "there is no topic 'never-was'"),
-        (["get", "broker", "77"], 1, "there is no broker 77: choose among 0"),
+        (["get", "broker", "77"], 1, "there is no broker 77. Choose from 0"),
         (["get", "broker", "seven"], 2, "invalid broker id 'seven'"),
         (
             ["get", "broker", "0", "no.such"],

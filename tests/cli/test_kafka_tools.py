@@ -137,7 +137,7 @@ def test_health_checks_fail_without_a_broker(tool, nobody, tmp_path):
     config.write_text("default.api.timeout.ms=200\n")
 
     assert tool(f"kafka-broker-api-versions -b {nobody}", code=1).err.startswith(
-        "kafka-broker-api-versions: nobody"
+        "kafka-broker-api-versions: nothing is listening"
     )
     assert (
         "kafka-topics: nothing is listening"

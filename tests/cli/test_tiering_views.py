@@ -247,7 +247,7 @@ def test_tiering_a_topic_again_warns_of_the_consent_that_is_left(cli):
     assert "warning" not in cli(*change, "remote.storage.enable=true").err
     cli(*change, "remote.storage.enable=false", "remote.log.delete.on.disable=true")
 
-    assert "--unset remote.log.delete.on.disable" in cli(*change, "remote.storage.enable=true").err
+    assert "remote.log.delete.on.disable=false" in cli(*change, "remote.storage.enable=true").err
 
 
 def test_a_deletion_of_tiered_records_proposes_no_further_one(cli, broker):

@@ -87,7 +87,7 @@ def test_a_batch_that_compaction_emptied_can_be_walked():
     [
         (three()[61:70], "ends before"),
         (three()[61:-1], "1 bytes beyond"),
-        (three()[61:] + b"xy", "2 bytes after"),
+        (three()[61:] + b"xy", "2 unexpected bytes after"),
     ],
 )
 def test_stored_records_must_fill_their_batch(records, reason):

@@ -246,7 +246,7 @@ def test_a_denial_of_the_files_prefix_is_refused_also_if_the_file_has_no_topics(
 def test_a_topic_that_stays_for_its_name_is_named():
     [warning] = planned(Definitions([Topic("shop.price-changelog", 1, 1)])).warnings
 
-    assert "Kafka Streams: shop.price-changelog. If" in warning
+    assert "Kafka Streams topics: shop.price-changelog. If" in warning
 
 
 def test_where_resources_are_open_the_login_is_allowed_before_anybody_is_denied():

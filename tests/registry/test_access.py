@@ -218,7 +218,10 @@ def test_a_producer_adds_the_first_version_of_an_import_and_nothing_else_that_is
 def test_an_alias_needs_the_right_on_its_target_and_gives_none(as_user):
     owner, admin = as_user("owner"), as_user("admin")
     for target, place in (("salaries-value", "the topic salaries"), ("shared", "the cluster")):
-        assert f"AlterConfigs on {place}" in owner.refusal("PUT", "/config/orders-key", {"alias": target})[1]
+        assert (
+            f"AlterConfigs permission on {place}"
+            in owner.refusal("PUT", "/config/orders-key", {"alias": target})[1]
+        )
     owner.ok("PUT", "/config/orders-key", {"alias": "orders-value"})
     admin.ok("PUT", "/config/orders-key", {"alias": "salaries-value"})
     try:

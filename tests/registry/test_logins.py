@@ -120,7 +120,7 @@ def test_each_change_and_denial_leaves_one_audit_line_with_its_user(api, provide
         first[name] for name in ("audit", "principal", "host", "resource", "details")
     ]
     assert ("denied", "User:ann") == (denial["audit"], denial["principal"])
-    assert "Alter on the cluster" in denial["reason"]
+    assert "Alter permission on the cluster" in denial["reason"]
     assert {("changed", "User:admin")} == {(each["audit"], each["principal"]) for each in others}
     assert [
         ("PUT /config/a.proto", {"compatibility": "NONE", "defaultMetadata": "[hidden]"}),

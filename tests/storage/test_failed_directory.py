@@ -164,7 +164,7 @@ def test_an_older_segment_that_is_removed_is_noticed_by_its_next_reader(disk):
     with pytest.raises(KafkaError, match="cannot be read"):
         broker.log.read(0, up_to=3, max_bytes=1)
 
-    assert f"{LOG} was removed; " in broker.why
+    assert f"{LOG} was removed. " in broker.why
     broker.directory.close()
     again = Broker(disk)
     again.directory.open(0, "cluster")

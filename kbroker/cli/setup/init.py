@@ -20,7 +20,7 @@ from kbroker.cli.setup import files
 from kbroker.cli.setup.certs import parse_hosts
 from kbroker.cli.setup.layout import DEFAULT_FOLDER, Layout, Member, members_of
 from kbroker.cli.setup.store import create_authority, opened
-from kbroker.client.config_files import PURPOSES
+from kbroker.config.client_files import PURPOSES
 from kbroker.config.listeners import is_loopback
 from kbroker.security.authority import AUTHORITY_DAYS, broker_name
 from kbroker.security.preset import ADMIN, CERTS, PASSWORD_BYTES, USERS_FILE

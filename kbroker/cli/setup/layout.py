@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from kbroker.client.config_files import ClientAccess, Login, client_texts
+from kbroker.config.client_files import ClientAccess, Login, client_texts
 from kbroker.config.listeners import is_loopback
 from kbroker.config.properties import properties_text
 from kbroker.model import host_port

@@ -21,10 +21,10 @@ from kbroker.cli.common import Failure
 from kbroker.cli.output import printable
 from kbroker.cli.setup import files
 from kbroker.client.cluster import Cluster
-from kbroker.client.config_files import ClientAccess, Login, client_texts
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.sasl import Credentials
 from kbroker.client.settings import ClientSettings
+from kbroker.config.client_files import ClientAccess, Login, client_texts
 from kbroker.security.stores import read_truststore
 
 CA_FILE = "ca.pem"
