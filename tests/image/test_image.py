@@ -203,7 +203,7 @@ def test_a_variable_that_names_no_option_is_logged_without_its_value(docker):
         ("KAFKA_NUM_PARTITIONS=many", "num.partitions=many cannot be used"),
         ("KAFKA_ADVERTISED_HOST_NAME=kafka", "Set the value in advertised.listeners"),
         ("KAFKA_SSL_KEY_PASSWORD_FILE=/run/secrets/key", "/run/secrets/key cannot be read"),
-        ("KAFKA_LOG_DIRS=/usr/data", "name another (KAFKA_LOG_DIRS)"),
+        ("KAFKA_LOG_DIRS=/usr/data", "use another data directory (KAFKA_LOG_DIRS)"),
     ],
 )
 def test_a_wrong_variable_ends_the_container_with_one_line(docker, variable, words):

@@ -18,10 +18,11 @@ HOURS = r"overrideConfiguration.log\.retention\.hours"
 RUN = """#!{python} -P
 import sys
 from kbroker.cli.container import start
+from kbroker.errors import StartError
 start.MOUNTED_CONFIG = "{root}/mnt/shared/config/server.properties"
-if {is_older}:
+if {is_older} and "--check" in sys.argv:
     with start.start.failures_reported():
-        start.variables_of(sys.argv[1:])
+        raise StartError("the argument '--check' sets no variable")  # the wording of those releases
 start.run(sys.argv[1:])
 """
 # The hook, with an API that has these pods and notes, and accepts every change.

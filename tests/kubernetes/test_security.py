@@ -134,7 +134,7 @@ def test_the_schema_registry_gives_each_user_the_rights_that_they_have_on_the_to
         """
         return json.loads(release.inside("sh", "-ec", script))
 
-    with pytest.raises(CommandFailed, match="the right Write on the topic orders"):
+    with pytest.raises(CommandFailed, match="the Write permission on the topic orders"):
         register("billing")
     assert 1 == register("shop")["id"]
     assert "_schemas" in release.as_admin("acl", "list")
