@@ -62,7 +62,7 @@ def test_a_topic_is_created_filled_configured_grown_and_deleted(page, broker):
 
     page.get_by_role("link", name="Partitions").click()
     press(page, "Add partitions")
-    expect(page.get_by_role("heading")).to_have_text("Grow journey from 1 to 2 partitions?")
+    expect(page.get_by_role("heading")).to_have_text("Expand journey from 1 to 2 partitions?")
     press(page, "Add partitions")
     expect(page.get_by_role("link", name="Partition 1")).to_be_visible()
 

@@ -243,7 +243,9 @@ def test_the_newest_whole_point_up_to_a_time_is_chosen():
 
     assert [(5, 1), (5, 0), (2, 2), (2, 0), (1, 0)] == [chosen(each) for each in (None, 4, 3.5, 1, 0.999)]
     assert (6, 0) == chosen(None, allow_partial=True)
-    with pytest.raises(BucketRefused, match=r"no complete point from 2027-01-15T07:59:00.000Z or earlier"):
+    with pytest.raises(
+        BucketRefused, match=r"no complete restore point from 2027-01-15T07:59:00.000Z or earlier"
+    ):
         chosen(-1)
     backup.flip(names[4], at=20)
     with pytest.raises(

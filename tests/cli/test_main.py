@@ -47,7 +47,7 @@ def test_a_mistyped_option_is_told_which_was_meant():
     said = CliRunner().invoke(main, ["--verson"]).stderr
 
     assert "--version" in said
-    assert "behind it" not in said
+    assert "Put options after the subcommand" not in said
 
 
 @pytest.mark.parametrize("flag", ["--ca", "--cert", "--key", "--command-config"])
