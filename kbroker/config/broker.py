@@ -324,9 +324,8 @@ class BrokerOptions:
     kbroker_move_disk_percent_max: int = option(
         "kbroker.move.disk.percent.max", INT, 80, at_least=1, at_most=100, dynamic=CLUSTER_WIDE,
         doc="Maximum percentage to which a disk is filled when replicas are moved to balance the cluster, "
-        "remove a broker or replace a failed broker. Does not apply to a broker that deletes records to "
-        "free space "
-        "(kbroker.retention.disk.percent).",
+        "remove a broker or replace a failed broker. If kbroker.retention.disk.percent is set, the lower limit "
+        "applies, but a removal or replacement can exceed it because that broker deletes records to free space.",
     )  # fmt: skip
     kbroker_rebuild_after_ms: int = option(
         "kbroker.rebuild.after.ms", LONG, 15 * MINUTE_MS, at_least=10_000, also=-1, dynamic=CLUSTER_WIDE,

@@ -12,6 +12,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _FIRST_WORDS = (
     "a",
     "an",
+    "cannot",
+    "invalid",
     "it",
     "its",
     "no",
@@ -22,6 +24,7 @@ _FIRST_WORDS = (
     "the",
     "there",
     "this",
+    "unknown",
     "without",
     "you",
 )

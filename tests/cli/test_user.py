@@ -291,7 +291,7 @@ def test_client_files_are_private_and_log_in_as_the_new_user(cli, user, tmp_path
     [
         ("unborn", "kcat.conf already exists"),
         ("unborn\nacks=0", "cannot contain"),
-        ("unborn" * 90, "shorten sasl.username"),
+        ("unborn" * 90, "Shorten sasl.username"),
     ],
     ids=["taken", "two lines", "long"],
 )

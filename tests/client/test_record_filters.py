@@ -187,7 +187,7 @@ def test_a_key_is_in_one_of_its_usual_partitions(partitioner):
 
 
 @pytest.mark.parametrize(
-    ("expression", "hint"), [('"東京" == `1`', 'write value."東京" for'), ("value.東京", 'as in "東京"')]
+    ("expression", "hint"), [('"東京" == `1`', 'Write value."東京" for'), ("value.東京", 'as in "東京"')]
 )
 def test_a_hint_has_a_name_beyond_ascii_in_double_quotes(expression, hint):
     with pytest.raises(ClientError, match=hint):

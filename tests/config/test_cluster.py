@@ -50,7 +50,7 @@ def test_with_a_seed_the_lowest_ids_vote():
         ({VOTERS: ",".join(f"{id}@a:{id + 1}" for id in range(10))}, "the maximum is 9"),
         ({VOTERS: "1@a:1"}, "cannot join broker 1"),
         ({VOTERS: "0@a:1,1@b:2", SEED: "a:1"}, "Remove one of them"),
-        ({VOTERS: "0@a:1,1@b:2", COUNT: "3"}, "names 2"),
+        ({VOTERS: "0@a:1,1@b:2", COUNT: "3"}, "lists 2"),
         ({VOTERS: "0@a:1,1@b:2", "broker.session.timeout.ms": "9"}, "too short"),
         ({COUNT: "3"}, "--seed HOST:PORT"),
     ],

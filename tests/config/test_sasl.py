@@ -48,7 +48,7 @@ def test_a_jaas_line_is_read(rest, password):
             {JAAS: MODULE + ' required user_a="${file:/secrets:hunter2}";'},
             "unresolved placeholder",
         ),
-        ({JAAS: 'ScramLoginModule required user_a="hunter2";'}, "name PlainLoginModule"),
+        ({JAAS: 'ScramLoginModule required user_a="hunter2";'}, "Use PlainLoginModule"),
         ({JAAS: "com.example.LdapLoginModule required;"}, "login module that kbroker does not support"),
         (
             {"listener.name.sasl_ssl.plain.sasl.server.callback.handler.class": "com.example.Ldap"},

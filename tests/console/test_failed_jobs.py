@@ -137,7 +137,7 @@ def test_editing_a_letter_proposes_the_topic_of_its_job_and_none_without_a_copy(
     copy, empty = (visitor.get(f"/topics/{queue.letters}/records/0/{offset}/edit") for offset in (0, 1))
 
     assert (queue.name, "") == (topic_in(copy), topic_in(empty))
-    assert "is sent instead. The copy does not have the job's headers" in copy.text
+    assert "without the job's headers" in copy.text
     assert "has no copy of the job" in empty.text
     assert queue.name == topic_in(visitor.get(f"/topics/{queue.name}/records/0/0/edit"))
     assert "Produce a record" in visitor.get(f"/topics/{queue.letters}/produce").text

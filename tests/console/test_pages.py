@@ -280,7 +280,7 @@ def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topi
         (
             "/topics/{}/configure",
             {"config": "segment.bytes", "value": "10 GB", "confirmed": 1},
-            "2147483647 at most",
+            "at most 2147483647",
         ),
         ("/topics/{}/configure", {"config": "retention.ms", "value": "soon"}, "a number of milliseconds"),
     ],

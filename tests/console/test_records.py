@@ -275,7 +275,7 @@ def test_a_person_may_keep_the_other_hash(broker, visitor, topic):
     visitor.follow(visitor.post(path, **hidden_fields(asked), partitioner="murmur2"))
 
     assert placed < partitions_of_keys(broker, name)
-    assert "The partitioner is murmur2 or crc32" in visitor.submit(path, key="k", partitioner="md5").text
+    assert "The partitioner must be murmur2 or crc32" in visitor.submit(path, key="k", partitioner="md5").text
 
 
 def test_copies_are_offered_the_hash_of_their_source_and_asked_about_that_of_their_target(

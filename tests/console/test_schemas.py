@@ -248,7 +248,7 @@ def test_an_integer_key_is_edited_as_a_number_of_its_size(broker, visitor, topic
 
     assert ("1003", "int32") == (form["key"], form["key_as"])
     assert (1004).to_bytes(4) == broker.records(topic)[-1].key
-    assert "write a whole number" in visitor.submit(path, **form | {"key": "10 04"}).text
+    assert "expected a whole number" in visitor.submit(path, **form | {"key": "10 04"}).text
 
 
 def test_without_a_registry_a_record_with_a_schema_id_names_the_option(visitor, reader, topic, send):

@@ -141,7 +141,7 @@ def test_dev_ends_with_the_sentence_of_a_broker_that_cannot_start():
     assert re.match(r"broker 0: kbroker cannot start: port \d+ .* is already in use", done.stderr)
 
 
-@pytest.mark.parametrize(("text", "cure"), [("log.dirs=x", "use --data-dir"), ("many", "NAME=VALUE")])
+@pytest.mark.parametrize(("text", "cure"), [("log.dirs=x", "Use --data-dir"), ("many", "NAME=VALUE")])
 def test_dev_refuses_a_setting_that_it_cannot_pass_on(text, cure):
     result = CliRunner().invoke(main, ["dev", "--set", text])
 
