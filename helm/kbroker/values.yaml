@@ -180,7 +180,7 @@ resources:
   requests: {cpu: 100m, memory: 256Mi}
   limits: {memory: 1Gi}
 
-# Sets broker.rack to a label of the broker's node. Installs a ClusterRole that reads nodes.
+# Sets broker.rack to the value of the specified label on the broker's node. Installs a ClusterRole that grants read access to nodes.
 brokerRackAwareness:
   enabled: false
   topologyKey: topology.kubernetes.io/zone

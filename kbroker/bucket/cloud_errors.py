@@ -326,7 +326,7 @@ class ErrorNames:
         if code == "InvalidRequest" and "Object Lock" in message:
             return "Object Lock requires checksums", "set AWS_CHECKSUM_ALGORITHM=sha256"
         if status in ("401", "403") or code in ("AccessDenied", "ExpiredToken", "InvalidToken"):
-            fix = f"check {_KEYS_FROM[scheme]}, and the permission to list, read, write and delete objects"
+            fix = f"check {_KEYS_FROM[scheme]}, and make sure that the credentials can list, read, write and delete objects"
             return "access is denied", fix
         if status == "407":
             return (

@@ -333,7 +333,7 @@ def _check(tree: Any) -> None:
     if growing > GROWING_PARTS_MAX or joins:
         raise ClientError(
             f"an expression can use [a, b], {{a: b}}, to_string() and join() at most {GROWING_PARTS_MAX} "
-            "times, and the separator of join() must be a literal. Simplify the expression"
+            "times in total. Also, the separator of join() must be a literal. Simplify the expression"
         )
     if math.prod(map(_width, _nodes(tree))) > GROWTH_MAX:
         raise ClientError(

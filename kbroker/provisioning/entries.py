@@ -167,7 +167,7 @@ def _principals(value: Value) -> tuple[str, ...]:
     for each in value.items():
         kind, _, name = principal_in(each).partition(":")
         if kind != "User" and kind.lower() == "user":
-            raise each.wrong(f"the principal's type must be spelled {kind}. Use User:{name}")
+            raise each.wrong(f"the principal's type must be spelled User, not {kind}. Use User:{name}")
         if name == "*":
             raise each.wrong(f"{kind}:* would match every team's ACLs. Specify a prefix, as in User:shop.*")
         if "*" in name[:-1] or not name or name != name.strip() or re.search(r"[,\s]User:", name):

@@ -231,7 +231,7 @@ def test_the_user_who_runs_it_is_not_locked_out(applied, cli, shop, monkeypatch)
     [
         ("7d", "a week", "line 3: topic shop.orders was rejected"),
         ("7d", "1y", "a duration such as 7d"),
-        ("retention.ms: 7d", "replication.factor: 1", "Move it next to `name`, as `replication_factor`"),
+        ("retention.ms: 7d", "replication.factor: 1", "set the topic's `replication_factor` field"),
         ("subject: shop.id}", "subject: shop.orders-value}", "its own subject among its references"),
         ("partitions: 2", "replication_factor: 3", "--replication-factor 1"),
         ("earliest", "first", "line 6: group shop.jobs was rejected"),

@@ -196,7 +196,8 @@ def test_a_share_group_shows_its_records_that_wait_for_a_retry(broker, visitor):
         worker.acknowledge((0, 2, RELEASE))
 
         assert re.search(
-            r"3 records waiting for a retry .* retried-0 3 \d\d min .*not blocked", visitor.get("/groups/retried").text
+            r"3 records waiting for a retry .* retried-0 3 \d\d min .*not blocked",
+            visitor.get("/groups/retried").text,
         )
 
 

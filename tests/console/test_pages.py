@@ -249,7 +249,7 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
         ("/topics/{}?from=@99999999999999999999.1", 200, "No records"),
         ("/topics/{}?from=9999999999999999999", 200, "No records"),
         ("/topics/{}?after=9999999999999999999", 200, "No records"),
-        ("/topics/{}?before=1.x", 400, "The address is damaged"),
+        ("/topics/{}?before=1.x", 400, "The offsets in this URL are invalid"),
         ("/topics/{}?q=a+%3E+1&by=jmespath", 400, "backticks"),
         ("/topics/{}?q=%22%5Cud800%22&by=jmespath", 400, "has no field"),
         ("/topics/{}?q=xyz&by=key-hex", 400, "is not hex"),

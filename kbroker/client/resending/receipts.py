@@ -168,7 +168,9 @@ async def read(cluster: Cluster, topic: str, *, start: int = 0, is_settled: bool
             if entry.kind is Kind.MARKER:
                 continue
             if entry.note:
-                raise ClientError(f"{topic} does not show which jobs were sent: {entry.note}")
+                raise ClientError(
+                    f"cannot determine which jobs were sent, because a record in {topic} is unreadable: {entry.note}"
+                )
             _apply(found, entry.record, is_committed=entry.kind is Kind.DATA)
     return found._replace(end=end, is_open=reader.bounds[0].stable < end)
 
