@@ -35,8 +35,8 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
     controller, *further = [name.upper() for name in items(options, "controller.listener.names")] or [""]
     if not own or controller not in listeners or "broker" not in options.get("process.roles", "broker"):
         raise StartError(
-            f"{others.why}, but this node is not a combined broker and controller. Remove the separate "
-            f"controllers, and {_CURE}"
+            f"{others.why}, but this node is not a combined broker and controller in that list. "
+            f"Remove the separate controllers, and {_CURE}"
         )
     protocols = {name: name for name in listeners} | {controller: "PLAINTEXT"}
     protocols |= parse_protocol_map(options.get("listener.security.protocol.map", ""))
