@@ -279,7 +279,7 @@ def _snappy_into(data: memoryview, out: bytearray | mmap, *, is_strict: bool) ->
             if not 0 < size <= end - position:
                 raise KafkaError(
                     ErrorCode.INVALID_RECORD,
-                    f"snappy: block of {size} bytes exceeds the {end - position} bytes left",
+                    f"snappy: invalid block length {size}, with {end - position} bytes left",
                 )
             with target[filled:] as rest:
                 filled += _raw_snappy_into(data[position : position + size], rest, is_strict=is_strict)

@@ -103,7 +103,9 @@ class PlainWalk:
         length = self._read_int("length")
         left = self._end - self._position
         if not 0 < length <= left:
-            raise self._malformed("length", f"is {length}, but the batch has only {left} bytes left")
+            raise self._malformed(
+                "length", f"is {length}, but must be positive and fit in the {left} bytes left in the batch"
+            )
         if self._batch.codec and length > self._record_bytes_max:
             raise invalid(
                 f"record {self._index} has {length} bytes when decompressed, but the topic's "

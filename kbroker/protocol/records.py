@@ -306,7 +306,7 @@ def decode_body(
             length, at = read_varint(body, end)
             end = at + length
             if length < 0 or end > size:
-                raise ValueError(f"it has {length} bytes, but only {size - at} are left in its batch")
+                raise ValueError(f"its length {length} is invalid, with {size - at} bytes left in its batch")
             has_length = True
             timestamp_delta, at = read_varint(body, at + 1)
             offset_delta, at = read_varint(body, at)
