@@ -127,7 +127,7 @@ def _with_fix(change: Change, error: KafkaError, brokers: int) -> str:
     configs = change.entry.configs if isinstance(change.entry, Topic | Group) else {}
     name = min(configs.keys() & _FIELDS, default=None)
     if name and error.code is ErrorCode.INVALID_CONFIG and change.type == "topic":
-        return f"{change.entry} has {name} among its configs. Remove it, and set the topic's `{_FIELDS[name]}` field instead"
+        return f"{change.entry} has {name} among its configs. Remove it, and set the topic's `{_FIELDS[name]}` field"
     fix = _FIXES.get(error.code, "correct or remove the entry").format(brokers=brokers)
     return f"{with_cure(error, configs, clearing='omit {} to use its default').message}; {fix}"
 

@@ -505,7 +505,7 @@ def test_a_missing_file_stops_the_start(missing):
     [name] = [name for name in alone.disk.list(FOLDER) if name.startswith(missing)]
     alone.disk.remove(f"{FOLDER}/{name}")
 
-    with pytest.raises(StartError, match="(is|are) missing"):
+    with pytest.raises(StartError, match=r"(is|are) missing"):
         Alone(alone.disk)
 
 

@@ -233,7 +233,8 @@ def _note_earlier(found: _Found, state: ClusterState, outcome: Outcome) -> None:
     if not is_own and _has_more(found, state):
         outcome.conflict = (
             f"{found.url} has tiered records that are missing from this broker's metadata log. This command "
-            "cannot recover them, because they predate the cluster's last recovery or restore. Pass --force to continue without them. You "
+            "cannot recover them, because they predate the cluster's last recovery or restore. "
+            "Pass --force to continue without them. You "
             f"can get them back only with `kbroker backup restore {found.url}`"
         )
 

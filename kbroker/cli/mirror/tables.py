@@ -22,7 +22,8 @@ STATES = Table(
     ),
 )
 TORN = Table(
-    "One row for each open transaction that the promotion aborts. The JSON document also has `promoted`, `topics` and `groups`.",
+    "One row for each open transaction that the promotion aborts. "
+    "The JSON document also has `promoted`, `topics` and `groups`.",
     Column("producer_id", "producer", "The producer id on the source cluster.", NUMBER),
     Column("topic", "topic", "The topic's name."),
     Column("partition", "partition", "The partition's number.", NUMBER),
