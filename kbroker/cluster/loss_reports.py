@@ -53,7 +53,7 @@ def _way_back(lost: LostPartition, topic: str, copy: str, state: ClusterState) -
             "older than kbroker.bucket.keep.ms",
             "",
         )
-    last = f"restore point {lost.point} is the last before the loss"
+    last = f"point {lost.point} is the last before the loss"
     if topic in INTERNAL_TOPICS:
         return f"{last}, but an internal topic can only be restored with the entire cluster", ""
     options = ["--topic", topic, "--point", str(lost.point), "--as", copy]
