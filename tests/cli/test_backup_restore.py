@@ -572,7 +572,10 @@ def test_leader_epochs_go_on_above_those_of_later_points_also_after_an_interrupt
     assert [6000, 6000] == [each.leader_epoch for each in partitions]
 
 
-def test_the_printed_commands_work_for_a_name_that_looks_like_an_option(cli, broker, backup, restore):
+def test_the_printed_commands_work_for_a_name_that_looks_like_an_option(
+    cli, broker, backup, restore, monkeypatch
+):
+    monkeypatch.setattr(target, "backup_url", AsyncMock(return_value=URL))
     backup.point(backup.entry(batch_at(0)))
     resume = restore("--as", "-pay", "--suspend-retention").out.partition("suspended until: kbroker ")[2]
     cli(*shlex.split(resume))

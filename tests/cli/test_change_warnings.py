@@ -50,7 +50,7 @@ CASES = {
     "tiered with old consent": Case("topic", {CONSENT: "true"}, TIERED, "true", f"{CONSENT}=false -b "),
     "mistyped dead-letter topic": Case("group", {}, DEAD_LETTER_TOPIC, "dlq.typo", "may stall"),
     "ordinary topic for dead letters": Case("group", {}, DEAD_LETTER_TOPIC, "dlq.plain", "may stall"),
-    "other dead-letter topic": Case("group", WITH_LETTERS, DEAD_LETTER_TOPIC, "dlq.b", "letters in dlq.a"),
+    "other dead-letter topic": Case("group", WITH_LETTERS, DEAD_LETTER_TOPIC, "dlq.b", "recorded in dlq.a"),
     "no dead-letter topic": Case(
         "group", WITH_LETTERS, DEAD_LETTER_TOPIC, None, "still exists", is_loss=True
     ),

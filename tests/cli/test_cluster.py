@@ -150,7 +150,7 @@ def test_status_names_the_broker_whose_records_are_awaited_and_an_unclean_electi
         cluster.start(emptied)
 
         status_when(
-            cli, lambda found: f"replicas are empty: start broker {whole}," in str(found["partitions"])
+            cli, lambda found: f"replicas are empty: start broker {whole} (" in str(found["partitions"])
         )
         assert ["t-0"] == cli("cluster", "elect-leaders", "--unclean", "-o", "json").json["elected"]
         assert emptied == cluster.leader_of("t")

@@ -313,7 +313,7 @@ def test_a_streams_group_whose_source_has_grown_is_described_with_the_cause(cli,
 
     described = cli("group", "describe", group)
 
-    assert ("NotReady" in described.out, "do not match the topology" in described.err) == (True, True)
+    assert ("NotReady" in described.out, "may not match the topology" in described.err) == (True, True)
 
 
 def test_a_reset_of_a_streams_group_moves_a_repartition_topic_only_if_it_is_named(
