@@ -88,7 +88,7 @@ def test_only_the_newest_keys_are_judged(cli, broker, topic):
     write(broker, topic, "murmur2_random", [f"old-{number}" for number in range(500)])
     write(broker, topic, "consistent_random", [f"new-{number}" for number in range(100)])
 
-    assert "48 of 48 cases" in cli("produce", topic, "-k", "k", stdin=b"v").err
+    assert "48 of the 48 newest keys" in cli("produce", topic, "-k", "k", stdin=b"v").err
 
 
 def test_a_topic_that_cannot_be_fetched_in_time_is_written_without_a_warning(cli, broker, topic, monkeypatch):

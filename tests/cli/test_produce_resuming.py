@@ -61,14 +61,14 @@ def test_a_failed_partition_decides_where_to_resume_although_others_have_later_l
     failed = cli("produce", "t", "-i", "json", stdin=to_partitions(0, 1, 2, 1, 0), code=1)
 
     assert (2, [1, 3, 5]) == (resume_line(failed.err), stored_numbers(broker))
-    assert "to line 5 may already be stored" in failed.err
+    assert "through line 5 may already be stored" in failed.err
 
 
 def test_a_chunk_that_was_queued_in_part_resumes_at_its_first_missing_line(cli, broker):
     failed = cli("produce", "t", "-i", "json", stdin=to_partitions(0, 0, 9, 1, 0), code=1)
 
     assert (3, [1, 2, 5]) == (resume_line(failed.err), stored_numbers(broker))
-    assert "to line 5 may already be stored" in failed.err
+    assert "through line 5 may already be stored" in failed.err
 
 
 def test_a_batch_whose_response_was_lost_may_be_stored_although_its_retry_is_rejected(cli, broker):
@@ -78,7 +78,7 @@ def test_a_batch_whose_response_was_lost_may_be_stored_although_its_retry_is_rej
     failed = cli("produce", "t", stdin=b"1\n2\n", code=1)
 
     assert (1, [1, 2]) == (resume_line(failed.err), stored_numbers(broker))
-    assert "to line 2 may already be stored" in failed.err
+    assert "through line 2 may already be stored" in failed.err
 
 
 @pytest.mark.parametrize(("number", "status"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])

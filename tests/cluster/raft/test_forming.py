@@ -154,7 +154,7 @@ def test_a_member_of_a_cluster_does_not_start_alone(group):
     group.crash(0)
 
     with pytest.raises(
-        StartError, match=r"Start this broker with kbroker\.cluster\.voters .* `kbroker recover`"
+        StartError, match=r"Start this broker with kbroker\.cluster\.voters, .* `kbroker recover`"
     ):
         group.run_alone(0)
 
