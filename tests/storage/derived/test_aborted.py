@@ -52,7 +52,7 @@ def test_a_torn_file_and_one_of_another_version_are_damage():
     raw = index_of(*ENTRIES).encode()
 
     for damaged in (raw[:-1], raw[: ENTRY_SIZE + 1], raw[:-ENTRY_SIZE] + b"\0\1" + raw[2 - ENTRY_SIZE :]):
-        with pytest.raises(ValueError, match=rr"the entry size|an entry has a version"):
+        with pytest.raises(ValueError, match=r"the entry size|an entry has a version"):
             AbortedIndex.decode(damaged)
 
 
