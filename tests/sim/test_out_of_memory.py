@@ -26,7 +26,9 @@ def test_the_broker_exits_without_a_restore_point_and_applies_the_entry_after_a_
         fail_to_create_topic(broker)
         sim.until(lambda: not broker.running)
 
-        assert "ran out of memory while applying the metadata log; make more memory" in str(broker.error)
+        assert "ran out of memory while applying the metadata log. To fix this, make more memory" in str(
+            broker.error
+        )
         assert broker.name not in uploaders
         assert "new" not in broker.state.topics
         sim.start(broker)
