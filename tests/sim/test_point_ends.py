@@ -95,7 +95,7 @@ def test_the_partition_waits_for_the_bucket_across_a_restart_and_says_why():
         [refusal] = refusals(sim, sim[0])
         assert refusal.refuses_reads
         assert (
-            "is down or full. To fix this, repair the bucket, or run `kbroker cluster reuse-offsets`"
+            "is down or full). To fix this, repair the bucket, or run `kbroker cluster reuse-offsets`"
             in refusal.reason
         )
 
