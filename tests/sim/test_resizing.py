@@ -105,7 +105,7 @@ def test_a_leaving_broker_stops_cleanly_and_takes_no_replica_meanwhile(four):
 @pytest.mark.parametrize(
     "broker, code, words",
     [
-        (9, ErrorCode.BROKER_ID_NOT_REGISTERED, "the cluster has 0, 1, 2, 3"),
+        (9, ErrorCode.BROKER_ID_NOT_REGISTERED, "The cluster's brokers are 0, 1, 2, 3"),
         (
             3,
             ErrorCode.INVALID_REQUEST,
