@@ -76,9 +76,15 @@ def test_a_log_whose_first_segment_retention_has_deleted_is_not_treated_as_compa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["recovery-point-offset-checkpoint", "cleaner-offset-checkpoint"])
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("recovery-point-offset-checkpoint", "its recovery points cannot be saved. Free some space"),
+        ("cleaner-offset-checkpoint", "free some space"),
+    ],
+)
 def test_a_takeover_that_cannot_save_a_checkpoint_is_refused_until_there_is_space(
-    directory, monkeypatch, name
+    directory, monkeypatch, name, advice
 ):
     offsets, write = compact(directory), CheckpointFile._write_beside
 
@@ -89,7 +95,7 @@ def test_a_takeover_that_cannot_save_a_checkpoint_is_refused_until_there_is_spac
 
     with monkeypatch.context() as full:
         full.setattr(CheckpointFile, "_write_beside", write_unless_full)
-        with pytest.raises(StartError, match="free some space"):
+        with pytest.raises(StartError, match=advice):
             Broker({"node.id": "1"}, data_dir=directory).start()
 
     assert_whole_also_after_a_crash(directory, offsets)
