@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from kbroker.client import admin
 from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Connection
 from kbroker.client.errors import ClientError, Disconnected, TooOld, Unreachable, raise_error
 from kbroker.config.tiering import COPY_DISABLE, DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_left_out
 from kbroker.errors import ErrorCode, KafkaError
@@ -90,21 +91,22 @@ async def _ask_controller(cluster: Cluster, seconds: float) -> RestorePoint:
     )
 
 
+async def _describe_backup(connection: Connection) -> DescribeBackupResponse | None:
+    """Return a broker's backup status, or None if the broker does not support the request."""
+    return await connection.ask(DescribeBackupRequest()) if connection.offers(DescribeBackupRequest) else None
+
+
 async def lacks_bucket(cluster: Cluster) -> bool:
     """Tell whether a broker says that it has no bucket. Apache Kafka does not say, nor does one that denies the request."""
-    connection = await cluster.any()
-    if not connection.offers(DescribeBackupRequest):
-        return False
-    backup = await connection.ask(DescribeBackupRequest())
-    return not (backup.url or backup.error_code)
+    backup = await _describe_backup(await cluster.any())
+    return backup is not None and not (backup.url or backup.error_code)
 
 
 async def backup_url(cluster: Cluster) -> str | None:
     """Return the URL that the cluster backs up to, or None if it has no bucket or does not report one."""
     with suppress(KafkaError, ClientError):
-        connection = await cluster.any()
-        if connection.offers(DescribeBackupRequest):
-            return (await connection.ask(DescribeBackupRequest())).url or None
+        if (backup := await _describe_backup(await cluster.any())) is not None:
+            return backup.url or None
     return None
 
 
@@ -112,12 +114,7 @@ async def missing_url_warnings(cluster: Cluster) -> list[str]:
     """Return a sentence for each broker that has no bucket although another has one."""
 
     async def describe(node: int) -> DescribeBackupResponse | None:
-        connection = await cluster.broker(node)
-        return (
-            await connection.ask(DescribeBackupRequest())
-            if connection.offers(DescribeBackupRequest)
-            else None
-        )
+        return await _describe_backup(await cluster.broker(node))
 
     await cluster.metadata([])
     responses = await cluster.ask_each(list(cluster.brokers), describe)
@@ -135,9 +132,8 @@ async def missing_url_warnings(cluster: Cluster) -> list[str]:
 async def left_out_warnings(cluster: Cluster, changes: Mapping[str, Mapping[str, str | None]]) -> list[str]:
     """Return a sentence for each topic that these new configs take out of the backup. None unsets a config."""
     changes = {topic: values for topic, values in changes.items() if values.keys() & _BACKUP_KEYS}
-    if not changes or not (connection := await cluster.any()).offers(DescribeBackupRequest):
+    if not changes or (backup := await _describe_backup(await cluster.any())) is None:
         return []
-    backup = await connection.ask(DescribeBackupRequest())
     is_denied = bool(backup.error_code)  # such a user cannot know of the backup, and is warned in any case
     if not (backup.url or is_denied):
         return []
