@@ -63,9 +63,8 @@ class Consequences:
     warnings: list[str] = field(default_factory=list)
     record_losses: list[str] = field(default_factory=list)
     job_losses: list[str] = field(default_factory=list)
-    losing: set[tuple[int, str]] = field(
-        default_factory=set
-    )  # kind and name of topics and groups with a loss
+    # The kind and name of each topic and group with a loss.
+    losing: set[tuple[int, str]] = field(default_factory=set)
 
     @property
     def losses(self) -> list[str]:
@@ -232,21 +231,22 @@ async def _configs_before(
 
 
 async def _is_missing(cluster: Cluster, topic: str) -> bool:
-    try:
-        await admin.describe_configs(cluster, admin.TOPIC, topic, [TAKES_DEAD_LETTERS])
-    except KafkaError as error:
-        return error.code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION)
-    return False
+    return await _dead_letter_config(cluster, topic) is None
 
 
 async def _accepts_dead_letters(cluster: Cluster, topic: str) -> bool:
+    return takes_dead_letters(await _dead_letter_config(cluster, topic) or {})
+
+
+async def _dead_letter_config(cluster: Cluster, topic: str) -> Values | None:
+    """Return the config that lets a topic accept dead letters, or None if the topic does not exist."""
     try:
         configs = await admin.describe_configs(cluster, admin.TOPIC, topic, [TAKES_DEAD_LETTERS])
     except KafkaError as error:
         if error.code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
-            return False
+            return None
         raise
-    return takes_dead_letters({each.name: each.value for each in configs})
+    return {each.name: each.value for each in configs}
 
 
 async def _group_state(cluster: Cluster, group: str) -> tuple[bool, int]:

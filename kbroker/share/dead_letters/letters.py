@@ -7,13 +7,12 @@ from enum import StrEnum
 from kbroker.cluster.names import TOPIC_NAME_LENGTH_MAX, check_topic_name
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config import Settings
+from kbroker.config.topics import TAKES_DEAD_LETTERS
 from kbroker.errors import KafkaError
 from kbroker.model import TopicPartition
 from kbroker.protocol import dead_letter_headers as names
 from kbroker.protocol.records import HEADER_BYTES, Record, record
 from kbroker.share.window import Discarded
-
-ENABLE = "errors.deadletterqueue.group.enable"
 
 # The bytes of a batch of several letters. Building, checking and compressing it take some milliseconds.
 BATCH_BYTES = 128 * 1024
@@ -64,13 +63,16 @@ def find_topic(name: str, cluster: ClusterState, settings: Settings) -> Topic | 
             f"most {TOPIC_NAME_LENGTH_MAX} ASCII letters, digits, '.', '_' and '-'",
         ) from None
     if topic is None and not settings.errors_deadletterqueue_auto_create_topics_enable:
-        raise Obstacle(Reason.NO_TOPIC, f"the topic {shown} does not exist. Create it with {ENABLE}=true")
+        raise Obstacle(
+            Reason.NO_TOPIC, f"the topic {shown} does not exist. Create it with {TAKES_DEAD_LETTERS}=true"
+        )
     if (
         topic is not None
         and not settings.topic_config(cluster.topic_config(name)).errors_deadletterqueue_group_enable
     ):
         raise Obstacle(
-            Reason.NOT_ENABLED, f"the topic {shown} does not accept dead letters. Set its {ENABLE} to true"
+            Reason.NOT_ENABLED,
+            f"the topic {shown} does not accept dead letters. Set its {TAKES_DEAD_LETTERS} to true",
         )
     return topic
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from kbroker.cluster.state import ClusterState, Topic
 from kbroker.config import Settings, TopicConfig
 from kbroker.config.options import INT_MAX
+from kbroker.config.topics import TAKES_DEAD_LETTERS
 from kbroker.cooperative import Done, Job, Queue, Steps, Threads, in_thread, wait
 from kbroker.coordination.calls import Calls
 from kbroker.errors import ErrorCode, KafkaError, wait_for_code
@@ -15,7 +16,7 @@ from kbroker.protocol import compression
 from kbroker.protocol.records import Record, RecordBatch, build_batch, recompress
 from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.replicas import Replicas
-from kbroker.share.dead_letters.letters import ENABLE, Obstacle, Reason, find_topic
+from kbroker.share.dead_letters.letters import Obstacle, Reason, find_topic
 from kbroker.share.methods import APPEND_LETTERS, AppendAnswer, AppendRequest, CreateTopic
 
 # Letters that are not committed by then are sent again.
@@ -24,7 +25,7 @@ COMMIT_MS = 5000
 HEADERS_BYTES = 64 * 1024
 
 # A created topic keeps the timestamps of its letters whatever the brokers' default is, as in Kafka.
-_CREATED_WITH = {ENABLE: "true", "message.timestamp.type": "CreateTime"}
+_CREATED_WITH = {TAKES_DEAD_LETTERS: "true", "message.timestamp.type": "CreateTime"}
 
 # The fixes for the errors with which a topic refuses a batch for its content.
 _REFUSALS = {
@@ -73,7 +74,8 @@ class LetterTopics:
         topic = find_topic(name, self._cluster, self._settings)
         if topic is None:
             raise Obstacle(
-                Reason.NO_TOPIC, f"the topic cannot be created ({why}). Create it with {ENABLE}=true"
+                Reason.NO_TOPIC,
+                f"the topic cannot be created ({why}). Create it with {TAKES_DEAD_LETTERS}=true",
             )
         return topic
 
