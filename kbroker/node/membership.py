@@ -446,6 +446,7 @@ class Membership:
         # broker for out of sync although nothing was committed without it.
         is_confirmed = partial(self._heartbeats.is_confirmed_since, self._clock.monotonic())
         has_controller = await self._while_majority(self.log.barrier, or_until=is_confirmed)
+        # If the voters have not responded for longer than this wait would last, waiting again would only delay the stop.
         if has_controller or self._clock.monotonic() - self._unanswered_since < COMMIT_SECONDS:
             await self._committed(services)
         broker, is_fenced = self.registration.entry, False
