@@ -253,7 +253,7 @@ def test_queued_removals_are_all_done_after_a_reload(house, caplog):
     house.settle()
 
     assert [{}] * 10 == [house.committed(f"g{number}") for number in range(10)]
-    assert "work on groups ended" not in caplog.text
+    assert [] == [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
 
 
 # -- very many offsets that are forgotten on demand
