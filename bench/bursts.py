@@ -21,7 +21,7 @@ from unittest import mock
 from bench import client, compaction, frames, generator
 from bench.bucket import MEMORY_FOLDER
 from bench.client import Address
-from bench.clusters import WAIT_S_MAX, running_cluster, until
+from bench.clusters import WAIT_S_MAX, cluster_folder, running_cluster, until
 from bench.common import IN_FLIGHT, MB, PARTITIONS, Bench, percentiles, running
 from kbroker.storage.files.disk import RealDisk
 from tests.support.s3_server import BUCKET, s3_server
@@ -73,10 +73,10 @@ def _holds_removed_segment(pid: int) -> bool:
 def beside_catch_up(bench: Bench, name: str) -> None:
     """Let a broker catch up while it takes the producer's records. It has the disk to itself: the others use memory."""
     with tempfile.TemporaryDirectory(dir=MEMORY_FOLDER) as memory:
-        (bench.folder / "cluster").mkdir()
+        cluster_folder(bench, name).mkdir()
         for node in "01":
             Path(memory, node).mkdir()
-            (bench.folder / "cluster" / node).symlink_to(Path(memory, node))
+            (cluster_folder(bench, name) / node).symlink_to(Path(memory, node))
         with running_cluster(bench, name, fsync=True) as cluster:
             behind = cluster.brokers[2]
             until(partial(cluster.creates, BULK, PARTITIONS, replicas=3, leaders=(0, 1)))

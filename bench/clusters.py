@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import cycle, islice
+from pathlib import Path
 
 from bench import client, frames, machine, secured
 from bench.brokers import KAFKA_HEAP, SHARED_CONFIG, Kbroker
@@ -16,6 +17,11 @@ from tools.kafka import Kafka, free_port
 NODES = (0, 1, 2)
 CONFIG = {"min.insync.replicas": "2"}
 WAIT_S_MAX = 120
+
+
+def cluster_folder(bench: Bench, name: str) -> Path:
+    """Return the directory that has a subdirectory for each broker of a cluster."""
+    return bench.folder / f"cluster-{name}"
 
 
 class Cluster:
@@ -36,7 +42,7 @@ class Cluster:
         racks: Sequence[str] = (),
     ) -> None:
         self.name = name
-        self._folder = bench.folder / "cluster"
+        self._folder = cluster_folder(bench, name)
         self._bench = bench
         self._fsync = fsync
         self._probe = probe

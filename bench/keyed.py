@@ -6,34 +6,30 @@ Each request of such a producer has a small batch for many partitions.
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import signal
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
-from bench import client, machine, secured, segment_syncs
+from bench import client, franz_load, machine
 from bench.brokers import KAFKAS, Peer
-from bench.clusters import NODES, Cluster, running_cluster, until
+from bench.clusters import NODES, Cluster, until
 from bench.common import (
     GB,
     LATENCY_S_MIN,
     MB,
     Bench,
     disk_beside,
-    franz_program,
     percentiles,
     put_delays,
-    running,
 )
+from bench.franz_load import Target, Usage, peers_of, pids_of
 from bench.keyed_rows import PAUSE_PERIOD_S, PAUSE_S, ROWS, Row, Setup
 from bench.limits import limited
-from tools.kafka import free_port
 
 # A row lasts until it has written both. A broker that syncs through a journal reuses its space twice in these bytes.
 ROW_BYTES_MIN = 128 << 20
@@ -45,27 +41,6 @@ KAFKA_WARM_ROWS = 12
 # A row may take this much longer than its load: for its topic, the first records, and the consumer's last ones.
 SLACK_S = 90
 PREFIX = "keyed-"  # of topics and groups
-
-
-class _Usage(NamedTuple):
-    """The counters of brokers and disk at one moment."""
-
-    at: float
-    cpu_s: list[float]
-    loop_s: float  # of all brokers
-    write_calls: int  # of all brokers
-    disk_writes: int | None
-    disk_bytes: int
-    segment_syncs: int  # of all brokers, if they count them
-
-
-class _Target(NamedTuple):
-    """Running brokers, and the client's flags that reach them."""
-
-    brokers: Peer | Cluster
-    flags: dict[str, object]
-    has_probes: bool  # segment syncs are counted, and a bare file is synced beside each row
-    topics: list[str]  # that the rows have left
 
 
 def keyed(bench: Bench, name: str) -> None:
@@ -109,7 +84,7 @@ def end_to_end(
     meanwhile: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> list[float]:
     """Run a row with a fixed rate on a new topic of a running cluster, and return each record's seconds from end to end."""
-    target = _Target(
+    target = Target(
         cluster, {"broker": f"127.0.0.1:{cluster.addresses[0].port}"}, has_probes=False, topics=[]
     )
     with limited(seconds + SLACK_S):
@@ -155,35 +130,13 @@ def _control(bench: Bench, name: str, setup: Setup, row: Row) -> None:
         bench.told(name, f"{key}_{rank}")
 
 
-@contextlib.contextmanager
-def _started(bench: Bench, name: str, setup: Setup, *, probes: bool = True) -> Iterator[_Target]:
-    assert bench.certificate is not None
-    brokers: Peer | Cluster
-    probe = segment_syncs.PROBE if setup.fsync and probes else None
-    with contextlib.ExitStack() as stack:
-        if setup.brokers > 1:
-            brokers = stack.enter_context(
-                running_cluster(bench, name, fsync=setup.fsync, secure=setup.secure, probe=probe)
-            )
-            plain, login_ports = brokers.addresses[0], brokers.login_ports
-        else:
-            config = secured.options(bench.certificate) if setup.secure else None
-            brokers = bench.new_peer(name, fsync=setup.fsync, tls=setup.secure, config=config, probe=probe)
-            login_ports = [free_port()] if setup.secure else []
-            for port in login_ports:
-                brokers.add_listener(secured.LISTENER, secured.PROTOCOL, port)
-            plain = stack.enter_context(running(brokers)).plain
-        flags: dict[str, object] = {"broker": f"127.0.0.1:{login_ports[0] if setup.secure else plain.port}"}
-        if setup.secure:
-            secured.create_user(plain)
-            kinds = (secured.TOPIC, secured.GROUP)
-            secured.allow(plain, [(kind, PREFIX, secured.PREFIXED, secured.USER) for kind in kinds])
-            flags |= {"trust": bench.certificate.chain, "user": secured.USER, "password": secured.PASSWORD}
-            flags |= {"group": "true"}
-        yield _Target(brokers, flags, has_probes=probe is not None, topics=[])
+def _started(
+    bench: Bench, name: str, setup: Setup, *, probes: bool = True
+) -> contextlib.AbstractContextManager[Target]:
+    return franz_load.started(bench, name, setup, prefix=PREFIX, probes=probes)
 
 
-def _warm(bench: Bench, target: _Target, setup: Setup) -> None:
+def _warm(bench: Bench, target: Target, setup: Setup) -> None:
     rows = [row for row in ROWS if row.rate and setup.has(row)]
     rows += [row for row in bench.keyed.rows if row.codec != "none" and setup.has(row)]
     seconds = KAFKA_WARM_ROWS * (bench.keyed.seconds or ROW_S_MIN) / len(rows)
@@ -198,7 +151,7 @@ def _seconds(bench: Bench, row: Row) -> float:
     return bench.keyed.seconds or row.seconds or least_s
 
 
-def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
+def _round(bench: Bench, target: Target, setup: Setup, row: Row) -> None:
     """Run one row on a new topic. The topic stays, because the disk writes of a deletion would count for the next row."""
     brokers = target.brokers
     name, key = brokers.name, setup.key(row)
@@ -224,17 +177,10 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
         put_delays(bench, brokers, key, result["delays"])
     else:
         bench.put(name, key, result["written"] / result["seconds"] / MB)
-    busiest_s = max(now - then for now, then in zip(after.cpu_s, before.cpu_s, strict=True))
-    bench.put(name, f"{key}_cpu", 100 * busiest_s / seconds)
-    if setup.brokers > 1:
-        bench.put(name, f"{key}_cpu_sum", 100 * (sum(after.cpu_s) - sum(before.cpu_s)) / seconds)
-    if before.disk_writes is not None and after.disk_writes is not None:
-        # The brokers share one disk, and each of them stores every record.
-        bench.put(name, f"{key}_writes", (after.disk_writes - before.disk_writes) / seconds / setup.brokers)
+    franz_load.put_usage(bench, name, key, before, after)
+    if after.disk_writes is not None:
         disk_bytes = (after.disk_bytes - before.disk_bytes) / setup.brokers
         bench.put(name, f"{key}_disk_bytes", disk_bytes / max(result["written"], 1))
-    elif (note := f"no disk writes: {bench.folder} is not on a block device; see --data") not in bench.notes:
-        bench.notes.append(note)
     if target.has_probes:
         bench.put(
             name, f"{key}_syncs", (after.segment_syncs - before.segment_syncs) / seconds / setup.brokers
@@ -245,10 +191,10 @@ def _round(bench: Bench, target: _Target, setup: Setup, row: Row) -> None:
 
 
 def _put_costs(
-    bench: Bench, brokers: Peer | Cluster, key: str, result: dict[str, Any], before: _Usage, after: _Usage
+    bench: Bench, brokers: Peer | Cluster, key: str, result: dict[str, Any], before: Usage, after: Usage
 ) -> None:
     """Remember what the records and their batches have cost all brokers together."""
-    batches, pids = result["batches"], _pids(brokers)
+    batches, pids = result["batches"], pids_of(brokers)
     if not batches:
         raise RuntimeError(f"no batch of {key} was acknowledged in the measured time: raise --seconds")
     cpu_s, loop_s = sum(after.cpu_s) - sum(before.cpu_s), after.loop_s - before.loop_s
@@ -291,10 +237,10 @@ def _pausing(cluster: Cluster, topic: str) -> Iterator[None]:
         thread.join()
 
 
-def _delete_topics(bench: Bench, target: _Target) -> None:
+def _delete_topics(bench: Bench, target: Target) -> None:
     """Delete the topics, so that their disk work cannot slow the next round."""
     if target.topics:
-        peers = _peers(target.brokers)
+        peers = peers_of(target.brokers)
         with limited(2 * SLACK_S):
             client.delete_topics(peers[0].plain, target.topics)
             target.topics.clear()
@@ -303,7 +249,7 @@ def _delete_topics(bench: Bench, target: _Target) -> None:
             machine.until_freed(bench.folder)
 
 
-def _new_topic(target: _Target, row: Row) -> str:
+def _new_topic(target: Target, row: Row) -> str:
     brokers, topic = target.brokers, f"{PREFIX}{row.name}-{time.monotonic_ns()}"
     target.topics.append(topic)
     if isinstance(brokers, Cluster):
@@ -318,57 +264,23 @@ def _new_topic(target: _Target, row: Row) -> str:
 
 def _load(
     bench: Bench,
-    target: _Target,
+    target: Target,
     topic: str,
     row: Row,
     *,
     seconds: float,
     bytes_min: int = 0,
     meanwhile: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
-) -> tuple[dict[str, Any], _Usage, _Usage]:
+) -> tuple[dict[str, Any], Usage, Usage]:
     """Run the client. Return its result, and the counters at the beginning and the end of the measured time."""
-    flags = target.flags | {
+    flags = {
         "topic": topic,
         "partitions": row.partitions,
         "rate": row.rate,
         "fill": row.fills,
         "codec": row.codec,
+        "group": "user" in target.flags,  # a secured client also uses a consumer group
         "seconds": seconds,
         "bytes": bytes_min,
     }
-    command = [franz_program("keyed"), *(f"-{flag}={value}" for flag, value in flags.items())]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        try:
-            process.stdout.readline()
-            before = _usage(bench, target)
-            with meanwhile():
-                process.stdout.readline()
-                after = _usage(bench, target)
-            result = process.stdout.read()
-        finally:
-            process.kill()
-    if not result:
-        raise RuntimeError(f"the client of row {row.name} failed; its output is above")
-    return json.loads(result), before, after
-
-
-def _peers(brokers: Peer | Cluster) -> Sequence[Peer]:
-    return brokers.brokers if isinstance(brokers, Cluster) else [brokers]
-
-
-def _pids(brokers: Peer | Cluster) -> list[int]:
-    return [each.pid for each in _peers(brokers)]
-
-
-def _usage(bench: Bench, target: _Target) -> _Usage:
-    pids = _pids(target.brokers)
-    return _Usage(
-        time.perf_counter(),
-        [machine.cpu_s(pid) for pid in pids],
-        sum(machine.cpu_s(pid, first_thread=True) for pid in pids),
-        sum(map(machine.write_calls, pids)),
-        machine.disk_writes(bench.folder),
-        machine.disk_written_bytes(bench.folder),
-        sum(map(segment_syncs.count_of, pids)) if target.has_probes else 0,
-    )
+    return franz_load.run(bench, target, "keyed", flags, meanwhile=meanwhile)

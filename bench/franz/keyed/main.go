@@ -9,8 +9,6 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/binary"
 	"encoding/json"
 	"flag"
@@ -22,7 +20,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"kbroker.test/bench/security"
 )
 
 const (
@@ -55,9 +54,6 @@ var (
 	seconds    = flag.Float64("seconds", 1, "the least measured time")
 	bytesMin   = flag.Int64("bytes", 0, "the least bytes that are acknowledged in it")
 	once       = flag.Bool("once", false, "write one record to each partition, and end")
-	trust      = flag.String("trust", "", "use TLS, and trust the certificates of this PEM file")
-	user       = flag.String("user", "", "log in with SCRAM-SHA-512")
-	password   = flag.String("password", "", "the user's password")
 	group      = flag.Bool("group", false, "consume in a group that has the topic's name, and commit")
 	fill       = flag.Bool("fill", false, "send full batches only, and read them afterwards")
 	codec      = flag.String("codec", "none", "none; or lz4, zstd, snappy or gzip, with values that shrink to about half")
@@ -123,16 +119,9 @@ func main() {
 }
 
 func open(options ...kgo.Opt) *kgo.Client {
-	if *trust != "" {
-		pem, err := os.ReadFile(*trust)
-		check(err)
-		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(pem)
-		options = append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}))
-	}
-	if *user != "" {
-		options = append(options, kgo.SASL(scram.Auth{User: *user, Pass: *password}.AsSha512Mechanism()))
-	}
+	secured, err := security.Options()
+	check(err)
+	options = append(options, secured...)
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(*broker),
 		kgo.DefaultProduceTopic(*topic),
