@@ -7,6 +7,7 @@ librdkafka   a consumer of confluent-kafka
 machine      CPU and memory of a process, the disk, what machine this is
 brokers      the two of them behind one interface
 cases        what is measured: one function each
+services     the case with many small clients
 stalls       the case that measures the longest turn of the loop for each API and each background job
 metrics      what the figures are called, which way is better, what they have to reach
 report       the tables and the JSON

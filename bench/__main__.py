@@ -26,7 +26,18 @@ from itertools import product
 from pathlib import Path
 from typing import TypeVar
 
-from bench import cloud_disk, common, comparison, delayed_network, keyed, keyed_rows, loaded, machine, report
+from bench import (
+    cloud_disk,
+    common,
+    comparison,
+    delayed_network,
+    keyed,
+    keyed_rows,
+    loaded,
+    machine,
+    report,
+    services,
+)
 from bench.brokers import COMPILED, ROOT, make_certificate
 from bench.builds import build_of
 from bench.cases import (
@@ -47,6 +58,7 @@ from bench.page import run as page_run
 from bench.page.result import Result
 from bench.profiles.table import CLIENTS, PROFILES, Client, Profile, ProfilesChoice
 from bench.racks import CLUSTER_SIZES
+from bench.service_rows import SERVICE_ROWS, ServiceRow
 from bench.stalls.case import SCENES
 from bench.stalls.stage import Scene
 from tools import kafka
@@ -60,7 +72,7 @@ COMPARED_CASES = ("produce", "sync", "fetch")
 FSYNC_CASES = ", ".join(("start", "memory", *LOADED))
 PAGE_RESULT = "page.json"
 
-Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, Scene, Profile, Client)
+Named = TypeVar("Named", keyed_rows.Row, keyed_rows.Setup, ServiceRow, Scene, Profile, Client)
 
 
 def options(argv: list[str]) -> argparse.Namespace:
@@ -112,6 +124,7 @@ def options(argv: list[str]) -> argparse.Namespace:
     for flag, cases, known in (
         ("--rows", "keyed and deployed", keyed_rows.ROWS),
         ("--setups", "keyed and deployed", keyed_rows.SETUPS),
+        ("--service-rows", "services", SERVICE_ROWS),
         ("--profiles", "profiles", PROFILES),
         ("--clients", "profiles", CLIENTS),
     ):
@@ -286,10 +299,15 @@ def main(argv: list[str]) -> int:
             synced=plan.SYNCED if asked.page else (BEFORE, "kbroker") if asked.fsync else (),
             options=dict(asked.option),
             keyed=asked.keyed,
+            service_rows=asked.service_rows,
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
             profiles=ProfilesChoice(asked.profiles, asked.clients),
             cluster_sizes=asked.brokers,
         )
+        if "services" in asked.only:
+            facts["rounds of services"] = (
+                f"{asked.keyed.rounds} of {services.round_s(bench):g} s, kbroker with fsync"
+            )
         if "distance" in asked.only and (reason := delayed_network.missing()):
             asked.only.remove("distance")
             bench.notes.append(f"left out distance: {reason}")
@@ -334,6 +352,8 @@ def run_page(
     """Run the steps behind the manual's figures, and save their result."""
     if (KEYED | {"wide", "distance"}) & set(asked.only):
         common.franz_program("keyed")  # its first build must not count against a step's limit
+    if "services" in asked.only:
+        common.franz_program(services.PROGRAM)
     short = (
         any(getattr(asked, name) < least for name, least in FULL.items())
         or asked.keyed.seconds is not None
@@ -347,7 +367,7 @@ def run_page(
     folder.mkdir(parents=True, exist_ok=True)
     page_run.measure(
         bench,
-        plan.steps(names, asked.only, asked.keyed),
+        plan.steps(names, asked.only, asked.keyed, asked.service_rows),
         Result(method),
         folder / PAGE_RESULT,
         started=partial(page_rounds.started, bench, asked.warm_s),

@@ -24,6 +24,7 @@ from bench import (
     neighbours,
     replicated,
     scrape,
+    services,
     shares,
     streams_groups,
     tiering,
@@ -129,7 +130,10 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     "stalls": stalls,
     **bursts.CASES,
 }
-SIDE_BY_SIDE: dict[str, Callable[[Bench, list[str]], None]] = {"profiles": profiles}
+SIDE_BY_SIDE: dict[str, Callable[[Bench, list[str]], None]] = {
+    "profiles": profiles,
+    "services": services.services,
+}
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,
     "sync": loaded.sync,

@@ -21,6 +21,7 @@ from bench.limits import limited
 from bench.metrics import BEFORE
 from bench.profiles.table import ProfilesChoice
 from bench.racks import CLUSTER_SIZES
+from bench.service_rows import SERVICE_ROWS, ServiceRow
 
 MB, GB = 1e6, 1e9
 
@@ -64,6 +65,7 @@ class Bench:
     synced: tuple[str, ...] = ()  # the brokers with fsync in `start`, `memory` and the cases of `loaded`
     options: Mapping[str, str] = field(default_factory=dict)  # of every kbroker but the earlier build
     keyed: Choice = field(default_factory=Choice)
+    service_rows: tuple[ServiceRow, ...] = SERVICE_ROWS  # they use the rounds and seconds of `keyed`
     stalls: StallsChoice = field(default_factory=StallsChoice)
     profiles: ProfilesChoice = field(default_factory=ProfilesChoice)
     cluster_sizes: tuple[int, ...] = CLUSTER_SIZES  # of the case `many-brokers`

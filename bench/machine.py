@@ -28,6 +28,8 @@ MB = 1_000_000
 SPARE_BYTES = 2_000 * MB
 BARE_SYNCS_PER_SECOND = 25
 REMOVING_THREADS = 16
+# A disk has recovered if no fdatasync takes STALL_S during CALM_S.
+STALL_S, CALM_S, CALM_ATTEMPTS = 0.04, 3.0, 15
 
 
 def cpu_s(pid: int, *, first_thread: bool = False) -> float:
@@ -225,6 +227,16 @@ def synced_delays(
             delays += [longest - number / per_second for number in range(count)]
             due += count / per_second
     return delays
+
+
+def until_syncs_are_fast(folder: Path) -> bool:
+    """Wait until the disk no longer stalls. Return False if it still stalls after CALM_ATTEMPTS probes.
+
+    After gigabytes of memory are freed, some virtual machines stall their disk for over 100 ms about every 2.6 seconds,
+    for up to half a minute. Touching all memory, stopping Kafka and deleting data all have this effect.
+    """
+    probe = partial(synced_delays, folder, bytes(1024), per_second=BARE_SYNCS_PER_SECOND, seconds=CALM_S)
+    return any(max(probe()) < STALL_S for _ in range(CALM_ATTEMPTS))
 
 
 @contextlib.contextmanager

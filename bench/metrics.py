@@ -8,6 +8,7 @@ from typing import Any
 
 from bench.keyed_rows import ROWS, SETUPS, SHARED_RATE_MAX, Row, Setup
 from bench.racks import CLUSTER_SIZES
+from bench.service_rows import REQUESTS, SERVICE_ROWS, ServiceRow
 
 # The name of the older build among the brokers; the newer one is "kbroker".
 BEFORE = "before"
@@ -257,6 +258,20 @@ def _costs(setup: Setup, row: Row) -> Iterator[Metric]:
     yield _to_before(memory, margin=MEMORY_GROWTH_MB_MAX)
 
 
+def _services(row: ServiceRow) -> Iterator[Metric]:
+    """Yield the lines of one workload of many small clients."""
+    key, goal = row.key, 0.5 if row.runs_on_kafka else None
+    yield _less(row.total_cpu_key, f"services, {row.title}: broker CPU", "% of a core", goal, digits=1)
+    if row.setup.brokers > 1:
+        yield _less(f"{key}_cpu", "  CPU of the busiest broker", "% of a core", digits=1)
+    yield _less(f"{key}_p50", "  median latency", "ms", digits=1)
+    yield _less(f"{key}_p99", "  99th percentile", "ms", digits=1)
+    yield _less(f"{key}_writes", "  disk writes per broker", "writes/s")
+    # A slower broker receives fewer and larger requests.
+    for requests, api in REQUESTS.items():
+        yield _more(f"{key}_{requests}", f"  {api} requests", "requests/s")
+
+
 def _distance(round_trip_ms: int) -> Iterator[Metric]:
     key, title = f"distance{round_trip_ms}", f"three replicas {round_trip_ms} ms apart"
     for metric in (
@@ -389,6 +404,7 @@ METRICS = (
         digits=1,
     ),
     _less("wide_restart", "the same: time", "s", digits=1),
+    *(metric for row in SERVICE_ROWS for metric in _services(row)),
     *_neighbours(fsync=False),
     *_neighbours(fsync=True),
     _less(

@@ -6,6 +6,7 @@ rounds    the brokers of a step, and one round on one of them
 result    what the run leaves; docs/reference/performance.json is the one that the pages show
 lines     the rows of the tables, and how a figure stands against Kafka's
 sizing    the rows of the sizing tables
+request_costs  the CPU cost of each request type, for the sizing page
 text      the generated blocks of the pages
 chart     docs/reference/performance.svg
 """

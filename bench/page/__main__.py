@@ -21,7 +21,8 @@ def files(result: Result, root: Path = ROOT) -> dict[str, str]:
     """Return the content that each generated file has with this result."""
     pages = {name: (root / name).read_text(encoding="utf-8") for name in PAGES}
     placed = {block for page in pages.values() for block in text.block_names(page)}
-    if missing := [name for name in text.blocks(result) if name not in placed]:
+    optional = text.service_blocks(result)  # the stored run does not include this case
+    if missing := [name for name in text.blocks(result) if name not in placed and name not in optional]:
         raise ValueError(
             f"no page has the blocks {', '.join(missing)}. Add <!--bench:NAME--> and <!--/bench-->"
         )
@@ -38,11 +39,20 @@ def main(argv: list[str], root: Path = ROOT) -> int:
         default=root / STORED,
         help=f"the run's result file (default: {STORED})",
     )
-    path = parser.parse_args(argv).result
+    parser.add_argument(
+        "--print-services",
+        action="store_true",
+        help="print the tables about many small clients, and do not change any file",
+    )
+    asked = parser.parse_args(argv)
+    path = asked.result
     try:
         result = Result.from_json(path.read_text(encoding="utf-8"))
     except (OSError, ValueError, KeyError, TypeError) as error:
         parser.error(f"{path} is not a result of `make bench ARGS=--page`: {error!r}")
+    if asked.print_services:
+        print("\n\n".join(text.service_blocks(result).values()))
+        return 0
     try:
         written = files(result, root)
     except ValueError as error:
@@ -52,7 +62,7 @@ def main(argv: list[str], root: Path = ROOT) -> int:
         print(name)
     if result.method.trial:
         print(f"do not publish this trial: {'; '.join(result.method.trial)}", file=sys.stderr)
-    if any(NO_RESULT in block for block in text.blocks(result).values()):
+    if any(NO_RESULT in written[name] for name in PAGES):
         print(f"some cells say '{NO_RESULT}'. See the run's output for the reasons", file=sys.stderr)
     loads = (load for step in plan.STEPS for load in step.loads)
     if missing := [load.title for load in loads if not result.has_attempted(load.brokers, load.figures)]:

@@ -11,6 +11,7 @@ from bench.keyed_rows import CODECS
 from bench.metrics import BY_KEY, CPU_LOAD_MAX, ROUND_TRIPS_MS, Metric
 from bench.page.plan import DEFAULTS, KAFKA, KBROKER
 from bench.page.result import Result
+from bench.service_rows import ONE, SERVICE_ROWS
 
 # Medians that differ by less are level, however steady their rounds are.
 LEVEL = 1.05
@@ -59,6 +60,16 @@ def spread(rounds: Sequence[float]) -> float:
     """Return the factor between the highest and the lowest round, or 1 if there is no such factor."""
     return max(rounds) / min(rounds) if min(rounds) > 0 else 1.0
 
+
+SERVICES = (
+    *(Line(f"{row.title}: CPU", row.total_cpu_key) for row in SERVICE_ROWS if row.runs_on_kafka),
+    *(
+        Line(f"{row.title}: {words}", f"{row.key}_{rank}")
+        for row in SERVICE_ROWS
+        if row.setup == ONE and row.commits
+        for rank, words in (("p50", "median"), ("p99", "p99"))
+    ),
+)
 
 # The tables beside Kafka, by the name of their block, with their titles in the chart.
 COMPARED = {

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from bench.brokers import KAFKA, KAFKA_SYNCED, KAFKAS
 from bench.keyed_rows import CODECS, ROWS, SETUPS, Choice, Row, Setup
+from bench.service_rows import HEADLINE, ONE, SECURED, SERVICE_ROWS, THREE, ServiceRow
 
 # The brokers that take turns. KBROKER is compiled and has its defaults; the other two differ from it in one respect.
 KBROKER, UNSYNCED, UNCOMPILED = "kbroker", "unsynced", "uncompiled"
@@ -43,7 +44,7 @@ _ROWS = {row.name: row for row in ROWS}
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """A case, or a row of `keyed` or `deployed`, at which brokers take turns."""
+    """A case, or a row of `keyed`, `deployed` or `services`, at which brokers take turns."""
 
     case: str
     brokers: tuple[str, ...]
@@ -52,14 +53,19 @@ class Load:
     replicas: int = 1
     once: bool = False  # one call is enough: it makes many trials itself, or its figure hardly varies
     seconds: float | None = None  # of a row's round, in place of the usual length
+    service_row: ServiceRow | None = None
 
     @property
     def title(self) -> str:
+        if self.service_row is not None:
+            return self.service_row.key
         return self.case if self.row is None else self.setup(UNSYNCED).key(self.row)
 
     @property
     def figures(self) -> tuple[str, ...]:
         """Patterns of the keys that the load measures."""
+        if self.service_row is not None:
+            return (f"{self.title}_*",)
         return _FIGURES[self.case] if self.row is None else (f"{self.title}*",)
 
     def setup(self, broker: str) -> Setup:
@@ -100,6 +106,17 @@ def _replicated(case: str, row: str, usual_s: int, seconds: float | None = None)
     return Load(case, ALONE, usual_s, _ROWS[row], replicas=3, seconds=seconds)
 
 
+def _services(setup: Setup, start_s: int) -> Step:
+    def brokers(row: ServiceRow) -> tuple[str, ...]:
+        if row == HEADLINE:
+            return (*DEFAULTS, UNCOMPILED)
+        return DEFAULTS if row.runs_on_kafka else ALONE
+
+    # The heaviest rows come first, because they warm Kafka up further.
+    rows = [row for row in reversed(SERVICE_ROWS) if row.setup == setup]
+    return Step(tuple(Load("services", brokers(row), 12, service_row=row) for row in rows), start_s)
+
+
 # The most important come first: a run that is short of time leaves out the last ones. Within a step, a long load comes
 # first, since it warms Kafka further.
 STEPS = (
@@ -137,6 +154,9 @@ STEPS = (
         5,
     ),
     Step((_replicated("deployed", "10k", 70), _replicated("deployed", "full", 12)), 5),
+    _services(ONE, 190),
+    _services(SECURED, 180),
+    _services(THREE, 30),
     Step((Load("distance", DEFAULTS, 35, once=True),), 88),
     Step((Load("failover", ALONE, 35, once=True),)),
     Step((Load("silence", ALONE, 50, once=True),)),
@@ -147,12 +167,19 @@ STEPS = (
 CASES = tuple(dict.fromkeys(load.case for step in STEPS for load in step.loads))
 
 
-def steps(peers: Collection[str], cases: Collection[str], keyed: Choice) -> Iterator[Step]:
+def steps(
+    peers: Collection[str],
+    cases: Collection[str],
+    keyed: Choice,
+    service_rows: Collection[ServiceRow] = SERVICE_ROWS,
+) -> Iterator[Step]:
     """Yield the steps, narrowed to what the command line has chosen. `peers` has KAFKA, KBROKER or both."""
 
     def is_chosen(load: Load, broker: str) -> bool:
         if load.case not in cases or (KAFKA if broker in KAFKAS else KBROKER) not in peers:
             return False
+        if load.service_row is not None:
+            return load.service_row in service_rows
         return load.row is None or (
             load.row in keyed.rows and replace(load.setup(broker), secure=False) in keyed.setups
         )

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 import kbroker
-from bench import keyed, machine, report
+from bench import keyed, machine, report, services
 from bench.brokers import ROOT
 from bench.common import OTHERS, Bench
 from bench.page.plan import CODEC_S, KBROKER, LIGHT_S, Step
@@ -113,6 +113,7 @@ def method_of(
             "at 2,000 records/s": LIGHT_S,
             "of Kafka with fsync at 10,000 records/s": LIGHT_S,
             "with compression": CODEC_S,
+            "with many small clients": services.round_s(bench),
         },
     )
 

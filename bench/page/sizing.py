@@ -6,9 +6,11 @@ import math
 
 from bench.common import MB
 from bench.keyed import VALUE_BYTES
+from bench.page import request_costs
 from bench.page.lines import Line
 from bench.page.plan import KBROKER
 from bench.page.result import Result
+from bench.service_rows import ONE, REQUESTS, SERVICE_ROWS, THREE
 
 MIB, GIB = 1 << 20, 1 << 30
 # The share of a core's and of a disk's full speed that the sizing plans for.
@@ -23,6 +25,8 @@ SMALL_DISK_MIB_S = 125
 GKE_MIB_S, GKE_MIB_S_PER_GIB = 140, 0.28
 GKE_WRITES, GKE_WRITES_PER_GIB = 3000, 6
 GKE_GIB_MIN = 10
+# The CPU limit of a broker in helm/gke/autopilot.yaml.
+AUTOPILOT_MILLICORES = 250
 
 # The loads at full speed, of which the sizing plans a share.
 CAPACITIES = (
@@ -47,6 +51,21 @@ GKE_LOADS = (
     (Line("10,000/s in 100 partitions, secured, three replicas", "deployed3_10k"), 10_000),
     (Line("{:g} MB/s, same configuration", "deployed3_full"), 0),
 )
+
+# The light loads on three brokers that are compared with the CPU limit on Autopilot.
+GKE_LIGHT_LOADS = (
+    Line("one producer and one consumer, 2,000 records/s", "keyed3_2k_cpu"),
+    *(
+        Line(row.title.replace("three brokers", "many small clients"), f"{row.key}_cpu")
+        for row in SERVICE_ROWS
+        if row.setup == THREE and row.consumers
+    ),
+)
+
+# The worked example: records per second, groups per topic, and consumers in total.
+EXAMPLE_RATE, EXAMPLE_GROUPS, EXAMPLE_CONSUMERS = 400, 2, 40
+# An idle consumer fetches from each broker once per fetch.max.wait.ms, and commits once per auto.commit.interval.ms.
+IDLE_FETCHES_PER_S, AUTO_COMMIT_S = 2, 5
 
 
 def capacities(result: Result) -> list[list[str]]:
@@ -85,6 +104,49 @@ def on_gke(result: Result) -> list[list[str]]:
                 *(f"{10 * math.ceil(each / 10):,} GiB" for each in (gib_min, day_gib)),
             ]
         )
+    return rows
+
+
+def per_request(result: Result) -> list[list[str]]:
+    """Return the CPU microseconds of each request type on one broker and on three, if the run determines them."""
+    one, three = (request_costs.costs_of(result, setup) for setup in (ONE, THREE))
+    if one is None or three is None:
+        return []
+    return [
+        [api, *(f"{cost * 1e6:,.0f}" for cost in costs)]
+        for api, *costs in zip(REQUESTS.values(), one, three, strict=True)
+    ]
+
+
+def estimates(result: Result) -> list[list[str]]:
+    """Return the estimated and the measured cores of the rows that were not used to derive the request costs."""
+    rows = []
+    for row in SERVICE_ROWS:
+        costs = request_costs.costs_of(result, THREE if row.setup == THREE else ONE)
+        measured = request_costs.measured(result, row)
+        if (
+            costs
+            and measured
+            and row not in request_costs.source_rows(ONE) + request_costs.source_rows(THREE)
+        ):
+            rows.append(
+                [row.title, f"{request_costs.cores_for(measured.rates, costs):.2f}", f"{measured.cores:.2f}"]
+            )
+    return rows
+
+
+def on_autopilot(result: Result) -> list[list[str]]:
+    """Return for each light load whether Autopilot's CPU limit is enough, the CPU used, and the CPU to request."""
+    rows = []
+    for line in GKE_LIGHT_LOADS:
+        if isinstance(percent := result.median(KBROKER, line.key), float):
+            used = round(10 * percent)
+            needed = AUTOPILOT_MILLICORES * math.ceil(used / PLANNED_SHARE / AUTOPILOT_MILLICORES)
+            if used >= AUTOPILOT_MILLICORES:
+                verdict = "too low"
+            else:
+                verdict = "enough" if needed <= AUTOPILOT_MILLICORES else "too little headroom"
+            rows.append([line.name, verdict, f"{used}m", f"{needed}m"])
     return rows
 
 

@@ -5,14 +5,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from bench.page import lines, sizing
+from bench.page import lines, request_costs, sizing
 from bench.page.lines import Line
 from bench.page.plan import DEFAULTS, KAFKA, KAFKA_SYNCED, KBROKER, UNCOMPILED, UNSYNCED, VARIANTS
-from bench.page.result import Result
+from bench.page.result import NO_RESULT, Result
 from bench.racks import CLUSTER_SIZES
+from bench.service_rows import REQUESTS, SERVICE_ROWS, THREE
 
 _BLOCK = re.compile(r"(?s)<!--bench:([\w-]+)-->\n.*?<!--/bench-->")
 NOT_MEASURED = "The run did not measure this."
+_NO_COSTS = (
+    f"There is {NO_RESULT} for the request costs, because their rows are missing or contradict each other."
+)
+_TIMES = "\N{MULTIPLICATION SIGN}"
 # A figure whose rounds differ by more shows the lowest and the highest.
 SHOWN_SPREAD = 1.25
 COLUMNS = {KBROKER: "kbroker", UNCOMPILED: "uncompiled", UNSYNCED: "without fsync"}
@@ -55,6 +60,27 @@ def blocks(result: Result) -> dict[str, str]:
         "control": _control(result),
         "disk": _alone(lines.DISK, result, "the bare disk"),
         "method": _method(result),
+        **service_blocks(result),
+    }
+
+
+def service_blocks(result: Result) -> dict[str, str]:
+    """Return the blocks about many small clients."""
+    autopilot = [
+        "load on three brokers",
+        f"a limit of {sizing.AUTOPILOT_MILLICORES}m",
+        "CPU of the busiest broker",
+        "CPU to request",
+    ]
+    return {
+        "services": _compared(lines.SERVICES, result),
+        "service-details": _service_details(result),
+        "request-costs": _request_costs(result),
+        "request-example": _request_example(result),
+        "request-estimates": _table(
+            ["CPU cores", "estimated", "measured"], sizing.estimates(result), words=1
+        ),
+        "gke-clients": _table(autopilot, sizing.on_autopilot(result), words=2),
     }
 
 
@@ -176,6 +202,55 @@ def _costs(result: Result) -> str:
         "bytes written per byte produced",
     ]
     return _table(headings, table, words=1)
+
+
+def _service_details(result: Result) -> str:
+    columns = {"p50": "median, ms", "p99": "p99, ms", "writes": "disk writes/s per broker"}
+    columns |= {requests: f"{api}/s" for requests, api in REQUESTS.items()}
+    table = []
+    for row in SERVICE_ROWS:
+        keys = [row.total_cpu_key, *(f"{row.key}_{figure}" for figure in columns)]
+        cells = [
+            _median(Line(row.title, key), result, KBROKER)
+            * (row.consumers or not key.endswith(("_p50", "_p99")))
+            for key in keys
+        ]
+        if any(cells):
+            table.append([row.title, *cells])
+    return _table(["kbroker", "total CPU, % of a core", *columns.values()], table, words=1)
+
+
+def _request_costs(result: Result) -> str:
+    headings = ["CPU per request, µs", "one broker", "three brokers with three replicas, in total"]
+    rows = sizing.per_request(result)
+    return _table(headings, rows, words=1) if rows else _NO_COSTS
+
+
+def _request_example(result: Result) -> str:
+    if (costs := request_costs.costs_of(result, THREE)) is None:
+        return _NO_COSTS
+    rate, groups, consumers = sizing.EXAMPLE_RATE, sizing.EXAMPLE_GROUPS, sizing.EXAMPLE_CONSUMERS
+    idle, brokers = sizing.IDLE_FETCHES_PER_S, THREE.brokers
+    rates = request_costs.Requests(rate, rate * groups + consumers * brokers * idle, rate * groups)
+    formulas = (
+        "",
+        f"{rate} {_TIMES} {groups} + {consumers} {_TIMES} {brokers} {_TIMES} {idle} = ",
+        f"{rate} {_TIMES} {groups} = ",
+    )
+    table = [
+        [api, f"{formula}{count:,}", f"{cost * 1e6:,.0f}", f"{count * cost:.2f}"]
+        for api, formula, count, cost in zip(REQUESTS.values(), formulas, rates, costs, strict=True)
+    ]
+    cores = request_costs.cores_for(rates, costs)
+    with_auto_commit = request_costs.cores_for(rates._replace(commit=consumers / sizing.AUTO_COMMIT_S), costs)
+    return _paragraphs(
+        f"For example, your services write {rate} records per second to {brokers} brokers, one record per request. "
+        f"Each topic is read by {groups} groups. There are {consumers} consumers in total, which commit after each poll.",
+        _table(["request", "requests per second", "µs per request", "cores"], table, words=1),
+        f"The cluster uses about {cores:.2f} cores, or {cores / brokers:.2f} per broker. To leave headroom, reserve at "
+        f"least {cores / brokers / sizing.PLANNED_SHARE:.1f} cores for each broker. If the consumers commit every "
+        f"{sizing.AUTO_COMMIT_S} seconds instead, the cluster uses about {with_auto_commit:.2f} cores.",
+    )
 
 
 def _gke(result: Result) -> str:

@@ -9,14 +9,16 @@ from functools import partial
 from xml.etree import ElementTree
 
 import pytest
+import yaml
 
 from bench.__main__ import options
-from bench.cases import FRESH, LOADED
+from bench.cases import FRESH, LOADED, SIDE_BY_SIDE
 from bench.common import Bench
 from bench.metrics import BY_KEY
 from bench.page import __main__ as command
-from bench.page import chart, lines, plan, run, sizing, text
+from bench.page import chart, lines, plan, request_costs, run, sizing, text
 from bench.page.result import NO_RESULT, Method, Result
+from bench.service_rows import ONE, THREE
 
 
 def empty_result(**method):
@@ -34,10 +36,24 @@ def result_with(kafka=(), kbroker=(), **others):
     return result
 
 
+def service_figures():
+    """Return rows in which requests cost 300, 100 and 150 µs on one broker, and twice as much on three."""
+    figures = {}
+    mixes = ((300, 0, 0, 9.0), (290, 1000, 20, 19.0), (280, 900, 800, 29.4))
+    for setup, factor in ((ONE, 1), (THREE, 2)):
+        for row, (produces, fetches, commits, cpu) in zip(
+            request_costs.source_rows(setup), mixes, strict=True
+        ):
+            figures |= {f"{row.key}_produces": produces, f"{row.key}_fetches": fetches}
+            figures |= {f"{row.key}_commits": commits, row.total_cpu_key: cpu * factor}
+    return figures
+
+
 def whole_result():
     """Return the result of a run in which each step gave all its figures."""
     result = empty_result()
-    values = {key: {broker: [3.0] for broker in plan.ALL} for key in BY_KEY}
+    figures = dict.fromkeys(BY_KEY, 3.0) | service_figures()
+    values = {key: {broker: [value] for broker in plan.ALL} for key, value in figures.items()}
     for load in LOADS:
         for broker in load.brokers:
             result.take(broker, dict.fromkeys(load.figures, 1), values, [])
@@ -62,7 +78,7 @@ def rows(result, block):
 
 
 def test_the_steps_name_cases_of_the_bench_and_rows_that_their_set_ups_have():
-    assert set(plan.CASES) <= FRESH.keys() | LOADED.keys()
+    assert set(plan.CASES) <= FRESH.keys() | LOADED.keys() | SIDE_BY_SIDE.keys()
     assert all(load.setup(broker).has(load.row) for load in LOADS if load.row for broker in load.brokers)
 
 
@@ -78,6 +94,8 @@ def test_the_steps_measure_each_row_of_the_pages():
         "gke": sizing.GKE_LOADS,
         "control": lines.CONTROLLED,
         "distance": lines.DISTANCE,
+        "services": lines.SERVICES,
+        "gke-clients": sizing.GKE_LIGHT_LOADS,
     }.items():
         assert len(wanted) == len(rows(WHOLE, block))
 
@@ -88,8 +106,11 @@ def test_each_load_has_all_rounds_unless_one_call_is_enough():
     assert ["distance", "failover", "silence", "partitions", "many-brokers"] == once
 
 
-def test_the_run_is_planned_to_take_less_than_80_minutes():
-    assert sum(step.seconds(3) for step in plan.STEPS) < 80 * 60
+def test_the_run_is_planned_to_take_less_than_80_minutes_and_20_more_for_many_small_clients():
+    services_s = sum(step.seconds(3) for step in plan.STEPS if step.loads[0].case == "services")
+
+    assert services_s <= 20 * 60
+    assert sum(step.seconds(3) for step in plan.STEPS) - services_s < 80 * 60
 
 
 def test_both_kafkas_take_turns_if_kafka_is_chosen_and_only_the_second_syncs(tmp_path):
@@ -388,6 +409,81 @@ def test_a_trial_is_marked_in_readme_page_and_chart():
     shown = [text.blocks(result)["readme"], text.blocks(result)["summary"], chart.drawn(result)]
 
     assert all("A trial, not a measurement" in each for each in shown)
+
+
+# -- many small clients
+
+
+def test_the_command_line_selects_service_rows():
+    asked = options(["--page", "--only=services", "--service-rows=300,three-300"])
+
+    steps = plan.steps(["kafka", "kbroker"], asked.only, asked.keyed, asked.service_rows)
+
+    assert [(("kafka", "kbroker"), "services_300"), (("kbroker",), "services_three-300")] == [
+        (step.brokers, step.title) for step in steps
+    ]
+
+
+def test_request_costs_are_recovered_from_rows_with_different_request_mixes():
+    assert ["| Produce | 300 | 600 |", "| Fetch | 100 | 200 |", "| OffsetCommit | 150 | 300 |"] == rows(
+        WHOLE, "request-costs"
+    )
+
+
+@pytest.mark.parametrize(
+    "changed",
+    [
+        {"services_300-commit_cpu": 15},
+        {"services_300-commit_commits": 18},
+        {"services_300-producers_cpu": []},
+    ],
+    ids=["commits save CPU", "same request mix", "missing row"],
+)
+def test_no_request_costs_are_published_from_unusable_rows(changed):
+    assert NO_RESULT in text.blocks(result_with({}, service_figures() | changed))["request-costs"]
+
+
+def test_the_worked_example_adds_up_the_requests_on_three_brokers():
+    example = text.blocks(WHOLE)["request-example"]
+
+    assert "= 1,040 | 200 | 0.21 |" in example
+    assert "about 0.69 cores, or 0.23 per broker" in example
+    assert "at least 0.5 cores" in example
+    assert example.endswith("about 0.45 cores.")
+
+
+def test_estimates_are_compared_only_with_rows_that_did_not_determine_the_costs():
+    row = {"produces": 1000, "fetches": 3000, "commits": 200, "cpu": 40}
+    result = result_with({}, service_figures() | {f"services_1000_{key}": row[key] for key in row})
+
+    assert ["| 1,000 records/s | 0.63 | 0.40 |"] == rows(result, "request-estimates")
+
+
+def test_a_row_without_consumers_has_empty_latency_cells():
+    assert "| 300 records/s, no consumers | 9.0 | | | 3 | 300 | 0 | 0 |" in rows(WHOLE, "service-details")
+
+
+@pytest.mark.parametrize(
+    "percent, cells",
+    [
+        (12.5, "enough | 125m | 250m"),
+        (13, "too little headroom | 130m | 500m"),
+        (42, "too low | 420m | 1000m"),
+    ],
+)
+def test_the_cpu_limit_on_autopilot_is_compared_with_the_busiest_broker(percent, cells):
+    values = yaml.safe_load((command.ROOT / "helm/gke/autopilot.yaml").read_text())
+    result = result_with({}, {"services_three-300_cpu": percent})
+
+    assert f"a limit of {values['resources']['limits']['cpu']} " in text.blocks(result)["gke-clients"]
+    assert [f"| many small clients, 300 records/s | {cells} |"] == rows(result, "gke-clients")
+
+
+def test_printing_the_service_tables_changes_no_file(clone, capsys):
+    assert 0 == command.main([str(clone / "run.json"), "--print-services"], clone)
+
+    assert "| Produce | 300 | 600 |" in capsys.readouterr().out
+    assert not (clone / command.STORED).exists()
 
 
 # -- the chart
