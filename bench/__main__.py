@@ -1,13 +1,13 @@
-"""`make bench`: run the cases on Apache Kafka and on kbroker in turn, print the table, write JSON and markdown.
+"""Run the benchmarks on Apache Kafka and kbroker in turn, print the results, and save them as JSON and Markdown.
 
-With --before REVISION the other broker is kbroker as it was there. Short rounds of both take turns, and the table has the
-ratio of each pair with its spread: a spread that holds 1.0 shows no difference.
+With --before REVISION, kbroker is compared with an earlier revision of itself. The two builds alternate in short rounds,
+and the table shows their median ratio with a confidence interval. An interval that includes 1.0 shows no difference.
 
-With --page it runs the cases and rows of docs/reference/performance.md,
-and `python -m bench.page` writes the pages from its result.
+With --page, the benchmarks for docs/reference/performance.md are run. Use `python -m bench.page` to update the manual
+from the result.
 
-Wants a quiet machine: nothing else running, no other broker. Everything listens on loopback; data lives under
-.cache/bench and is removed.
+Run the benchmarks on an otherwise idle machine. All brokers listen on the loopback interface. Their data is stored in
+.cache/bench by default, and is deleted afterwards.
 """
 
 from __future__ import annotations
@@ -79,27 +79,29 @@ def options(argv: list[str]) -> argparse.Namespace:
     names = [*FRESH, *SIDE_BY_SIDE, *LOADED]
     page_s = sum(step.seconds(FULL["rounds"]) for step in plan.STEPS)
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
-    parser.add_argument("--only", metavar="CASES", help=f"of {', '.join(names)}")
+    parser.add_argument(
+        "--only", metavar="CASES", help=f"run only these cases, separated by commas: {', '.join(names)}"
+    )
     parser.add_argument(
         "--before",
         metavar="REVISION",
-        help=f"compare with kbroker as it was there, not with Kafka ({', '.join(COMPARED_CASES)})",
+        help=f"compare with this git revision of kbroker instead of Kafka (default cases: {', '.join(COMPARED_CASES)})",
     )
     parser.add_argument(
         "--page",
         action="store_true",
-        help=f"measure the figures of the manual, in about {page_s / 60:.0f} minutes; "
-        "--only, --rows and --setups leave some out",
+        help=f"run the benchmarks for the manual, which takes about {page_s / 60:.0f} minutes. "
+        "Use --only, --rows, --setups and --service-rows to select a subset",
     )
     parser.add_argument(
         "--minutes",
         type=float,
-        help="for --page: end within this time, and leave out the steps that do not fit",
+        help="with --page, finish within this time by skipping the steps that do not fit",
     )
     parser.add_argument(
         "--fsync",
         action="store_true",
-        help=f"for {FSYNC_CASES}: kbroker syncs before it acknowledges, as with --page",
+        help=f"run kbroker with fsync, as --page does, in these cases: {FSYNC_CASES}",
     )
     parser.add_argument(
         "--option",
@@ -107,19 +109,28 @@ def options(argv: list[str]) -> argparse.Namespace:
         action="append",
         default=[],
         metavar="NAME=VALUE",
-        help="a broker option for kbroker in all cases, but not for the build of --before; may be repeated",
-    )
-    parser.add_argument("--peer", choices=("both", "kbroker", "kafka"), default="both")
-    parser.add_argument(
-        "--quick", action="store_true", help="one short round of each: to see that all of it runs"
+        help="set a kbroker option in all cases. It does not apply to the --before build. May be repeated",
     )
     parser.add_argument(
-        "--seconds", type=float, help="length of a round (3; latency: 62; keyed: 62 at a fixed rate, else 6)"
+        "--peer",
+        choices=("both", "kbroker", "kafka"),
+        default="both",
+        help="the broker to measure (default: both)",
+    )
+    parser.add_argument(
+        "--quick", action="store_true", help="run one short round of each case, to check that it works"
+    )
+    parser.add_argument(
+        "--seconds",
+        type=float,
+        help="duration of a round (default: 62 for latency and for keyed rows at a fixed rate, "
+        "6 for other keyed rows, 8 for services, otherwise 3)",
     )
     parser.add_argument(
         "--rounds",
         type=int,
-        help="rounds of each case; the median counts (3; keyed without --page: 1; --before: 12 and 6)",
+        help="number of rounds, whose median is reported (default: 3, or 12 with --before). "
+        "Without --page, keyed, deployed and services default to 1, or 6 with --before",
     )
     for flag, cases, known in (
         ("--rows", "keyed and deployed", keyed_rows.ROWS),
@@ -132,49 +143,59 @@ def options(argv: list[str]) -> argparse.Namespace:
             flag,
             type=partial(_chosen, known),
             default=known,
-            help=f"for {cases}, of {', '.join(each.name for each in known)}",
+            help=f"run only these {flag.rpartition('-')[2]} in {cases}: {', '.join(each.name for each in known)}",
         )
     parser.add_argument(
         "--scenes",
         type=partial(_chosen, SCENES),
         default=(),
-        help=f"for stalls, of {', '.join(each.name for each in SCENES)}",
+        help=f"run only these scenes in stalls: {', '.join(each.name for each in SCENES)}",
     )
     parser.add_argument(
         "--size",
         type=int,
         default=StallsChoice().size,
-        help="for stalls and wide: partitions, groups, records (%(default)s)",
+        help="number of partitions, groups or records in the stalls and wide cases (default: %(default)s)",
     )
     parser.add_argument(
         "--brokers",
         type=_cluster_sizes,
         default=CLUSTER_SIZES,
-        help=f"for many-brokers, of {', '.join(map(str, CLUSTER_SIZES))}",
+        help=f"run only these cluster sizes in many-brokers: {', '.join(map(str, CLUSTER_SIZES))}",
     )
     parser.add_argument(
         "--profile",
         action="store_true",
-        help="for stalls: print where each long turn was; best with --source",
+        help="in the stalls case, print where each long event loop iteration spent its time. Works best with --source",
     )
-    parser.add_argument("--kbroker-python", default=sys.executable, metavar="PATH")
+    parser.add_argument(
+        "--kbroker-python",
+        default=sys.executable,
+        metavar="PATH",
+        help="the Python interpreter that runs kbroker",
+    )
     parser.add_argument(
         "--source",
         action="store_true",
-        help="kbroker interpreted from the sources, not what `make compiled` made",
+        help="run kbroker from source instead of the build from `make compiled`",
     )
-    parser.add_argument("--no-touch", action="store_true", help="do not touch all free memory first")
     parser.add_argument(
-        "--data", type=Path, default=ROOT / ".cache" / "bench", help="where brokers keep their data"
+        "--no-touch", action="store_true", help="do not write to all free memory before the run"
+    )
+    parser.add_argument(
+        "--data", type=Path, default=ROOT / ".cache" / "bench", help="directory for the brokers' data"
     )
     parser.add_argument(
         "--disk",
         choices=DISKS,
         default=LOCAL,
-        help=f"{LOCAL}: the disk of --data; {CLOUD}: {cloud_disk.TITLE}, in memory (needs root)",
+        help=f"'{LOCAL}' uses the disk of --data. '{CLOUD}' uses {cloud_disk.TITLE}, "
+        "which is kept in memory and requires root",
     )
-    parser.add_argument("--disk-gb", type=int, default=5, help="size of the cloud disk (%(default)s)")
-    parser.add_argument("--out", type=Path, help="where the results go (the folder of --data)")
+    parser.add_argument(
+        "--disk-gb", type=int, default=5, help="size of the cloud disk in GiB (default: %(default)s)"
+    )
+    parser.add_argument("--out", type=Path, help="directory for the results (default: the --data directory)")
     asked = parser.parse_args(argv)
     seconds = asked.seconds or (QUICK["seconds"] if asked.quick else None)
     rounds = asked.rounds or (KEYED_PAIRS if asked.before and not asked.quick else 1)
@@ -184,19 +205,21 @@ def options(argv: list[str]) -> argparse.Namespace:
             setattr(asked, name, value)
     asked.warm_s = {"kafka": asked.warm_kafka, "kbroker": asked.warm_kbroker}
     if asked.page and (asked.fsync or asked.option):
-        parser.error("--page sets the brokers' options itself: leave out --fsync and --option")
+        parser.error("--page sets the brokers' options itself. Remove --fsync and --option.")
     if asked.page and asked.before:
-        parser.error("--page compares with Kafka: leave out --before")
+        parser.error("--page always compares with Kafka. Remove --before.")
     if asked.page and asked.disk == CLOUD:
-        parser.error("--page measures the machine's own disk: leave out --disk")
+        parser.error("--page measures the machine's own disk. Remove --disk.")
     if asked.disk == CLOUD and not cloud_disk.is_possible():
-        parser.error("--disk cloud needs root, /dev/fuse and loop devices")
+        parser.error("--disk cloud requires root, /dev/fuse and loop devices.")
     if asked.minutes is not None and not asked.page:
-        parser.error("--minutes needs --page")
+        parser.error("--minutes requires --page.")
     if asked.page:
         asked.only = asked.only.split(",") if asked.only else list(plan.CASES)
         if others := set(asked.only) - set(plan.CASES):
-            parser.error(f"the page has no {', '.join(sorted(others))}; it has {', '.join(plan.CASES)}")
+            parser.error(
+                f"--page does not include {', '.join(sorted(others))}. Choose from {', '.join(plan.CASES)}."
+            )
     elif asked.only is None:
         asked.only = list(
             COMPARED_CASES if asked.before else (name for name in names if name not in ON_REQUEST)
@@ -205,9 +228,9 @@ def options(argv: list[str]) -> argparse.Namespace:
         asked.only = asked.only.split(",")
     comparable = FRESH_BY_ROUNDS | KEYED | COMPARED_ONCE | {*SIDE_BY_SIDE, *LOADED}
     if asked.before and (single := set(asked.only) - comparable):
-        parser.error(f"--before takes turns by rounds, which {', '.join(sorted(single))} cannot")
+        parser.error(f"--before does not support these cases: {', '.join(sorted(single))}.")
     if unknown := set(asked.only) - set(names):
-        parser.error(f"unknown cases {', '.join(sorted(unknown))}; there are {', '.join(names)}")
+        parser.error(f"Unknown case {', '.join(sorted(unknown))}. Choose from {', '.join(names)}.")
     if set(asked.only) <= KBROKER_ONLY:
         asked.peer = "kbroker"
     return asked
@@ -216,33 +239,38 @@ def options(argv: list[str]) -> argparse.Namespace:
 def _option(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not (name and equals):
-        raise argparse.ArgumentTypeError(f"write NAME=VALUE, not {text!r}")
+        raise argparse.ArgumentTypeError(f"Invalid option {text!r}. Expected NAME=VALUE.")
     return name, value
 
 
 def _cluster_sizes(text: str) -> tuple[int, ...]:
     known = [str(size) for size in CLUSTER_SIZES]
     if unknown := [size for size in text.split(",") if size not in known]:
-        raise argparse.ArgumentTypeError(f"unknown {', '.join(unknown)}; there are {', '.join(known)}")
+        raise argparse.ArgumentTypeError(
+            f"Unsupported cluster size {', '.join(unknown)}. Choose from {', '.join(known)}."
+        )
     return tuple(size for size in CLUSTER_SIZES if str(size) in text.split(","))
 
 
 def _chosen(known: Sequence[Named], text: str) -> tuple[Named, ...]:
     by_name = {each.name: each for each in known}
     if unknown := [name for name in text.split(",") if name not in by_name]:
-        raise argparse.ArgumentTypeError(f"unknown {', '.join(unknown)}; there are {', '.join(by_name)}")
+        raise argparse.ArgumentTypeError(
+            f"Unknown name {', '.join(unknown)}. Choose from {', '.join(by_name)}."
+        )
     return tuple(by_name[name] for name in text.split(","))
 
 
 def main(argv: list[str]) -> int:
     asked = options(argv)
     if sys.platform != "linux":
-        print("the bench reads /proc: it runs on Linux only", file=sys.stderr)
+        print("The benchmarks run only on Linux, because they read /proc.", file=sys.stderr)
         return 1
     code = ROOT if asked.source else COMPILED
     if not code.exists():
         print(
-            "kbroker is not compiled: make compiled, or --source for the sources as they are", file=sys.stderr
+            "kbroker is not compiled. Run `make compiled`, or pass --source to run it uncompiled.",
+            file=sys.stderr,
         )
         return 1
     builds = {"kbroker": code, plan.UNSYNCED: code, plan.UNCOMPILED: ROOT}
@@ -256,7 +284,7 @@ def main(argv: list[str]) -> int:
     else:
         names = ["kafka", "kbroker"] if asked.peer == "both" else [asked.peer]
     began = time.monotonic()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended by SIGTERM"))  # through every `finally`
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("Stopped by SIGTERM."))  # through every `finally`
 
     def say(line: str) -> None:
         print(f"{time.monotonic() - began:6.0f} s  {line}", flush=True)
@@ -267,11 +295,11 @@ def main(argv: list[str]) -> int:
         kafka.install()
     facts = machine.facts()
     facts["kbroker's Python"] = machine.python_facts(asked.kbroker_python)
-    facts["kbroker"] = "from its sources" if asked.source else "compiled"
+    facts["kbroker"] = "uncompiled" if asked.source else "compiled"
     facts["rounds"] = f"{asked.rounds} of {asked.seconds:g} s, medians"
     facts[f"kbroker in {FSYNC_CASES}"] = "with fsync" if asked.fsync else "without fsync"
     if asked.option:
-        facts["options of today's kbroker"] = " ".join(map("=".join, asked.option))
+        facts["options of the current build"] = " ".join(map("=".join, asked.option))
     if KEYED & set(asked.only):
         length = (
             f"{asked.keyed.seconds:g} s"
@@ -310,7 +338,7 @@ def main(argv: list[str]) -> int:
             )
         if "distance" in asked.only and (reason := delayed_network.missing()):
             asked.only.remove("distance")
-            bench.notes.append(f"left out distance: {reason}")
+            bench.notes.append(f"Skipped the distance case: {reason}")
         if asked.page:
             run_page(bench, names, asked, facts, began)
         else:
@@ -362,7 +390,7 @@ def run_page(
     )
     method = page_run.method_of(bench, facts, asked.warm_s, touched=not asked.no_touch, short=short)
     if method.trial:
-        bench.say(f"a trial, whose figures must not be published: {'; '.join(method.trial)}")
+        bench.say(f"This is a trial run, so do not publish its results: {'; '.join(method.trial)}")
     folder = asked.out or asked.data
     folder.mkdir(parents=True, exist_ok=True)
     page_run.measure(
@@ -376,7 +404,7 @@ def run_page(
     )
     for line in (*bench.notes, *(f"not measured: {problem}" for problem in bench.failed)):
         bench.say(line)
-    bench.say(f"to write the pages: python -m bench.page {folder / PAGE_RESULT}")
+    bench.say(f"To update the manual, run `python -m bench.page {folder / PAGE_RESULT}`.")
 
 
 def run_loaded(bench: Bench, names: list[str], wanted: list[str], asked: argparse.Namespace) -> None:

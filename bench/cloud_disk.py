@@ -24,7 +24,9 @@ from pathlib import Path
 WRITES_PER_SECOND = 3_000
 BYTES_PER_SECOND = 140_000_000
 ROUND_TRIP_S = 0.0005
-TITLE = f"a model of a cloud's, {WRITES_PER_SECOND:,} writes and {BYTES_PER_SECOND / 1e6:g} MB a second"
+TITLE = (
+    f"a simulated cloud disk with {WRITES_PER_SECOND:,} writes and {BYTES_PER_SECOND / 1e6:g} MB per second"
+)
 COMMAND_S_MAX = 120
 
 # From <linux/fuse.h>, version 7.31.

@@ -145,13 +145,13 @@ def test_the_command_line_narrows_the_steps():
 @pytest.mark.parametrize(
     "arguments, message",
     [
-        (["--page", "--before=HEAD"], "leave out --before"),
-        (["--page", "--only=shares"], "the page has no shares"),
-        (["--page", "--fsync"], "leave out --fsync and --option"),
-        (["--page", "--option=a=b"], "leave out --fsync and --option"),
-        (["--option=a"], "write NAME=VALUE"),
-        (["--page", "--brokers=3,5"], "unknown 5; there are 3, 9, 27"),
-        (["--minutes=5"], "--minutes needs --page"),
+        (["--page", "--before=HEAD"], "Remove --before"),
+        (["--page", "--only=shares"], "--page does not include shares"),
+        (["--page", "--fsync"], "Remove --fsync and --option"),
+        (["--page", "--option=a=b"], "Remove --fsync and --option"),
+        (["--option=a"], "Expected NAME=VALUE"),
+        (["--page", "--brokers=3,5"], "Unsupported cluster size 5. Choose from 3, 9, 27"),
+        (["--minutes=5"], "--minutes requires --page"),
     ],
 )
 def test_options_that_do_not_fit_the_page_are_refused(arguments, message, capsys):

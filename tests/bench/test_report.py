@@ -61,8 +61,8 @@ def test_a_keyed_median_with_fsync_is_held_against_kbroker_without_it_and_agains
     }
 
     assert [
-        ("must: against itself without fsync", "<= 1.5x + 2 ms", verdict),
-        ("aim: against Kafka without fsync", "<= 1x", "reached"),
+        ("required: compared with kbroker without fsync", "<= 1.5x + 2 ms", verdict),
+        ("goal: compared with Kafka without fsync", "<= 1x", "reached"),
     ] == verdicts(values)
 
 
@@ -70,7 +70,7 @@ def test_a_keyed_median_with_fsync_is_held_against_kbroker_without_it_and_agains
 def test_the_cpu_of_a_keyed_load_is_held_against_the_older_build(ours, verdict):
     values = {"keyed1_fsync_10k_gb_cpu": {BEFORE: [10.0], "kbroker": [ours]}}
 
-    assert [("must: against the older build", "<= 1.2x", verdict)] == verdicts(values)
+    assert [("required: compared with the older build", "<= 1.2x", verdict)] == verdicts(values)
 
 
 @pytest.mark.parametrize(
