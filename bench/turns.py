@@ -187,13 +187,17 @@ class Commands:
 
     def _ring(self, days: int) -> int:
         loop = asyncio.get_running_loop()
+        if hasattr(loop, "timers"):
+            pending = [(when, timer, timer.call) for when, _, timer in loop.timers.heap]
+        else:  # releases before 0.23.0 use asyncio's timers
+            pending = [(timer.when(), timer, timer._callback) for timer in loop._scheduled]
         due = [
-            timer
-            for timer in loop._scheduled
-            if not timer.cancelled() and round((timer.when() - loop.time()) / DAY_SECONDS) == days
+            (timer, call)
+            for when, timer, call in pending
+            if call is not None and round((when - loop.time()) / DAY_SECONDS) == days
         ]
-        for timer in due:
-            loop.call_soon(timer._callback, *timer._args)
+        for timer, call in due:
+            loop.call_soon(call)
             timer.cancel()
         return len(due)
 
