@@ -16,11 +16,7 @@ from typing import Any, NamedTuple
 from bench import machine, secured, segment_syncs
 from bench.brokers import Peer
 from bench.clusters import Cluster, running_cluster
-from bench.common import (
-    Bench,
-    franz_program,
-    running,
-)
+from bench.common import Bench, franz_program, running
 from bench.keyed_rows import Setup
 from tools.kafka import free_port
 

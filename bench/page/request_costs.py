@@ -20,6 +20,8 @@ from bench.page.result import Result
 from bench.service_rows import REQUESTS, ServiceRow
 
 RATE = 300
+# A higher median latency means that the brokers did not get all the CPU that they needed.
+MEDIAN_MS_MAX = 100
 
 
 class Requests(NamedTuple):
@@ -46,15 +48,23 @@ def source_rows(setup: Setup) -> tuple[ServiceRow, ...]:
     )
 
 
+def is_overloaded(result: Result, row_key: str) -> bool:
+    """Tell whether the machine was overloaded in a row, whose CPU usage is then only a lower bound."""
+    median_ms = result.median(KBROKER, f"{row_key}_p50")
+    return isinstance(median_ms, float) and median_ms > MEDIAN_MS_MAX
+
+
 def measured(result: Result, row: ServiceRow) -> Measured | None:
-    """Return kbroker's request rates and CPU usage in a row, or None if the run does not have them."""
+    """Return kbroker's request rates and CPU usage in a row, or None if the row is missing or was overloaded."""
+    if is_overloaded(result, row.key):
+        return None
     keys = (row.total_cpu_key, *(f"{row.key}_{requests}" for requests in REQUESTS))
     figures = [figure for key in keys if isinstance(figure := result.median(KBROKER, key), float)]
     return Measured(Requests(*figures[1:]), figures[0] / 100) if len(figures) == len(keys) else None
 
 
 def costs_of(result: Result, setup: Setup) -> Requests | None:
-    """Return the CPU seconds per request, or None if a row is missing or the rows contradict the model."""
+    """Return the CPU seconds per request, or None if a row is unusable or the rows contradict the model."""
     producing, reading, committing = (measured(result, row) for row in source_rows(setup))
     if not (producing and reading and committing and producing.rates.produce):
         return None

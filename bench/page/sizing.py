@@ -54,9 +54,9 @@ GKE_LOADS = (
 
 # The light loads on three brokers that are compared with the CPU limit on Autopilot.
 GKE_LIGHT_LOADS = (
-    Line("one producer and one consumer, 2,000 records/s", "keyed3_2k_cpu"),
+    Line("one producer and one consumer, 2,000 records/s", "keyed3_2k"),
     *(
-        Line(row.title.replace("three brokers", "many small clients"), f"{row.key}_cpu")
+        Line(row.title.replace("three brokers", "many small clients"), row.key)
         for row in SERVICE_ROWS
         if row.setup == THREE and row.consumers
     ),
@@ -139,14 +139,19 @@ def on_autopilot(result: Result) -> list[list[str]]:
     """Return for each light load whether Autopilot's CPU limit is enough, the CPU used, and the CPU to request."""
     rows = []
     for line in GKE_LIGHT_LOADS:
-        if isinstance(percent := result.median(KBROKER, line.key), float):
+        if isinstance(percent := result.median(KBROKER, f"{line.key}_cpu"), float):
             used = round(10 * percent)
             needed = AUTOPILOT_MILLICORES * math.ceil(used / PLANNED_SHARE / AUTOPILOT_MILLICORES)
+            overloaded = request_costs.is_overloaded(result, line.key)
             if used >= AUTOPILOT_MILLICORES:
                 verdict = "too low"
+            elif overloaded:
+                verdict = "unknown"
             else:
                 verdict = "enough" if needed <= AUTOPILOT_MILLICORES else "too little headroom"
-            rows.append([line.name, verdict, f"{used}m", f"{needed}m"])
+            rows.append(
+                [line.name, verdict, *("at least " * overloaded + f"{each}m" for each in (used, needed))]
+            )
     return rows
 
 

@@ -15,7 +15,7 @@ from bench.service_rows import REQUESTS, SERVICE_ROWS, THREE
 _BLOCK = re.compile(r"(?s)<!--bench:([\w-]+)-->\n.*?<!--/bench-->")
 NOT_MEASURED = "The run did not measure this."
 _NO_COSTS = (
-    f"There is {NO_RESULT} for the request costs, because their rows are missing or contradict each other."
+    f"There is {NO_RESULT} for the request costs, because their rows are missing, overloaded or inconsistent."
 )
 _TIMES = "\N{MULTIPLICATION SIGN}"
 # A figure whose rounds differ by more shows the lowest and the highest.

@@ -479,6 +479,14 @@ def test_the_cpu_limit_on_autopilot_is_compared_with_the_busiest_broker(percent,
     assert [f"| many small clients, 300 records/s | {cells} |"] == rows(result, "gke-clients")
 
 
+def test_an_overloaded_row_is_not_used_for_sizing():
+    starved = {"services_three-300_cpu": 10, "services_three-300_p50": 2000}
+    result = result_with({}, service_figures() | starved)
+
+    assert NO_RESULT in text.blocks(result)["request-costs"]
+    assert rows(result, "gke-clients")[0].endswith("| unknown | at least 100m | at least 250m |")
+
+
 def test_printing_the_service_tables_changes_no_file(clone, capsys):
     assert 0 == command.main([str(clone / "run.json"), "--print-services"], clone)
 
