@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import ssl
 from collections.abc import Callable
@@ -38,6 +39,8 @@ class TlsStream:
     """An SSLSocket whose handshake, reads and sends never block.
 
     OpenSSL may hold decrypted bytes that the socket does not announce, so `recv_into` reads until it would block.
+    A read that would block is expensive, because it raises an exception. Most requests arrive alone in one record, so
+    after the first record the stream polls the socket instead. OpenSSL does not read ahead of the current record.
 
     OpenSSL wants a write that would block repeated with the same bytes, so the stream keeps a copy. The caller offers
     those bytes again, but perhaps fewer at a time. So the copy can get ahead of the caller, and `send` then reports
@@ -47,6 +50,7 @@ class TlsStream:
     __slots__ = (
         "_delegate",
         "_established",
+        "_poll",
         "_refused",
         "_retry",
         "_sock",
@@ -61,6 +65,9 @@ class TlsStream:
 
     def __init__(self, sock: ssl.SSLSocket) -> None:
         self._sock = sock
+        readable = select.poll()
+        readable.register(sock, select.POLLIN)
+        self._poll: Callable[[int], list[tuple[int, int]]] = readable.poll
         self._established = False
         self._delegate: Handshake | None = None  # None: the handshake runs on the loop, or is done
         self._refused = False  # the peer was sent an alert that says why there is no connection
@@ -86,10 +93,13 @@ class TlsStream:
             self._handshake()
         got = 0
         size = len(view)
-        read = self._session().read
+        read: Callable[[int, memoryview], int] = self._session().read
         try:
+            got = read(size, view)
+            if got in (0, size) or not self._poll(0):
+                return got
             while got < size:
-                count: int = read(size - got, view[got:])
+                count = read(size - got, view[got:])
                 if not count:
                     break
                 got += count

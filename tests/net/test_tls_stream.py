@@ -292,3 +292,16 @@ def test_is_over_is_true_when_the_client_has_closed_and_left_no_request(pair_of,
     pair.their_socket.close()
 
     assert (not left) == stream.is_over()
+
+
+@pytest.mark.parametrize("count", [1, 2, 5])
+def test_one_read_takes_all_requests_that_have_arrived_in_separate_records(pair_of, count):
+    pair = pair_of(lambda wire, body: b"answer")
+    pair.shake_hands()
+    pair.turn()
+    for _ in range(count):
+        pair.client.write(frame(b"0123456789"))
+
+    pair.turn()
+
+    assert count == len(pair.wire.frames)
