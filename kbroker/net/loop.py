@@ -6,6 +6,7 @@ On Linux `selector` has a faster implementation of `Net`. Both run the `Turn` wh
 from __future__ import annotations
 
 import asyncio
+import selectors
 import socket
 import sys
 import time
@@ -15,6 +16,7 @@ from typing import Any, TypeVar
 from kbroker.cooperative import Awaited
 from kbroker.net.connecting import ConnectAttempt, resolve
 from kbroker.net.listening import OnReady, accept_all, broke, listen
+from kbroker.net.timers import Timers
 from kbroker.observe import logs
 from kbroker.seams import SYSTEMS_CHOICE, Net, OnConnected, SocketBuffers, Timer
 from kbroker.turn import Turn
@@ -95,27 +97,38 @@ class LoopNet:
         return resolve(host)
 
 
+class _LoopWithTimers(asyncio.SelectorEventLoop):
+    """An event loop whose selector runs `timers`."""
+
+    def __init__(self, selector: selectors.BaseSelector, timers: Timers) -> None:
+        self.timers = timers
+        super().__init__(selector)
+
+    def close(self) -> None:
+        """Close the loop, and release the callbacks of its pending timers."""
+        super().close()
+        self.timers.cancel_all()
+
+
 class LoopClock:
-    """The system's clock, with the timers of an asyncio loop."""
+    """The system's clock, with the timers of an event loop: `Timers` if the loop has them, and otherwise asyncio's."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+        self.call_at: Callable[..., Timer] = (
+            loop.timers.call_at if isinstance(loop, _LoopWithTimers) else loop.call_at
+        )
         self.monotonic = time.monotonic  # what loop.time is, without the call
 
     def wall_ms(self) -> int:
         """Return the milliseconds since 1970; they may jump."""
         return time.time_ns() // 1_000_000
 
-    def call_at(self, when: float, call: Callable[[], None]) -> Timer:
-        """Call `call` at the time `when`, as `monotonic` counts."""
-        return self._loop.call_at(when, call)
-
 
 def new_loop(turn: Turn) -> tuple[asyncio.AbstractEventLoop, Net]:
     """Return a new event loop and its `Net`: the one in `selector` on Linux, `LoopNet` elsewhere."""
     if sys.platform == "linux":
         net = SelectorNet(turn)
-        loop: asyncio.AbstractEventLoop = asyncio.SelectorEventLoop(net.selector)
+        loop: asyncio.AbstractEventLoop = _LoopWithTimers(net.selector, net.timers)
         net.attach(loop)
         return loop, net
     loop = asyncio.new_event_loop()

@@ -1,7 +1,7 @@
 """The event loop's sockets on Linux, served inside the selector that asyncio waits in. Knows no frames.
 
-A ready socket costs one Python call: no Handle, no call_soon, no Task. Timers, tasks and everything else are ordinary
-asyncio on the same loop. The `Turn` runs when all ready sockets have been handled.
+A ready socket costs one Python call: no Handle, no call_soon, no Task. The `Turn` runs when all ready sockets have been
+handled, followed by the broker's due `Timers`. Tasks and everything else are ordinary asyncio on the same loop.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Any, Final, cast
 
 from kbroker.net.connecting import ConnectAttempt, resolve
 from kbroker.net.listening import OnReady, accept_all, broke, listen
+from kbroker.net.timers import Timers
 from kbroker.observe import logs
 from kbroker.seams import SYSTEMS_CHOICE, OnConnected, SocketBuffers, Timer
 from kbroker.turn import Turn
@@ -31,6 +32,8 @@ logger = logs.get_logger("net")
 EVENTS_PER_WAKE_MAX: Final = 512
 # Wake-ups served in a row before asyncio gets its turn whatever happens.
 ROUNDS_MAX: Final = 64
+# The longest wait, as in asyncio. epoll rejects a timeout of more than 24 days.
+WAIT_SECONDS_MAX: Final = 24 * 3600.0
 # The peer has ended its side, or the connection is over.
 ENDS = select.EPOLLRDHUP | select.EPOLLHUP | select.EPOLLERR
 # The mask of a descriptor that is not in epoll's set.
@@ -59,6 +62,7 @@ class SelectorNet:
         # A compiled class cannot inherit from EpollSelector, so this replaces the method of one instance.
         self.selector = cast(Any, selectors.EpollSelector())
         self.selector.select = self.select
+        self.timers = Timers()
         self._turn = turn
         self._epoll: select.epoll = self.selector._selector
         self._poll: Callable[[float, int], list[tuple[int, int]]] = self._epoll.poll
@@ -116,35 +120,37 @@ class SelectorNet:
         return resolve(host)
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        """Wait for events: serve the broker's ready sockets, run the end of the turn, return the events of asyncio's own.
+        """Serve the broker's ready sockets, the end of the turn and the due timers. Return asyncio's own events.
 
-        While only the broker's sockets have events, it waits again without returning: a round through asyncio would
-        find nothing to do and cost a fifth of a small request.
+        While only the broker's sockets and timers have work, it waits again without returning: a round through asyncio
+        would find nothing to do and cost a fifth of a small request.
         """
-        turn, loop = self._turn, self._loop
-        deadline = None if timeout is None else _monotonic() + timeout
+        turn, loop, timers = self._turn, self._loop, self.timers
+        now = _monotonic()
+        deadline = now + (WAIT_SECONDS_MAX if timeout is None else timeout)
         next_timer = loop.next_timer() if loop is not None else None
         at_once = turn.busy  # asked for by asyncio's callbacks; they may use call_soon, so do not sleep now
         if at_once:
             turn.run(shares=False)
         for _ in range(ROUNDS_MAX):
-            wait = -1 if timeout is None else 0 if timeout <= 0 else -(-timeout // 0.001) * 0.001
+            # epoll rounds the time up to whole milliseconds.
+            wait = 0.0 if at_once else max(min(deadline, timers.next_at) - now, 0.0)
             try:
-                events = self._poll(0 if at_once else wait, EVENTS_PER_WAKE_MAX)
+                events = self._poll(wait, EVENTS_PER_WAKE_MAX)
             except InterruptedError:
                 return []
             theirs = self._serve(events)
             if turn.busy:
                 turn.run()
+            now = _monotonic()
+            if timers.next_at <= now:
+                timers.run_due(now)
+                if turn.busy:
+                    turn.run(shares=False)
+                now = _monotonic()
             at_once = turn.busy  # shares are left
-            if theirs or not (events or at_once) or loop is None or loop.ready:
+            if theirs or now >= deadline or loop is None or loop.ready or loop.next_timer() is not next_timer:
                 return theirs
-            if loop.next_timer() is not next_timer:
-                return theirs
-            if deadline is not None:
-                timeout = deadline - _monotonic()
-                if timeout <= 0:
-                    return theirs
         return []
 
     def _serve(self, events: list[tuple[int, int]]) -> list[tuple[selectors.SelectorKey, int]]:
