@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kbroker.server.services import Services
 
     Handler = Callable[[Services, Call, Any], Answer | Steps[Answer]]
+    Decoder = Callable[[memoryview], Any]
     FastPathOf = Callable[[Services, int], FastPath | None]
 
 T = TypeVar("T")
@@ -42,6 +43,7 @@ class Api(NamedTuple):
     needs: Needs
     fast_path_of: FastPathOf | str | None = None  # makes the codec for usual requests
     is_read: bool = False  # it shows the broker's state, so it waits for earlier responses (`ordered_reads`)
+    fast_decoder_of: str | None = None  # wraps the general decoder; only the handler understands the result
 
     def load(self) -> Handler:
         """Import the function that `handler` names."""
@@ -53,6 +55,13 @@ class Api(NamedTuple):
             return None
         fast_path_of: FastPathOf = _function(self.fast_path_of)
         return fast_path_of(services, version)
+
+    def load_fast_decoder(self, version: int, general: Decoder) -> Decoder:
+        """Return the API's own decoder for one version, or `general` if it has none."""
+        if self.fast_decoder_of is None:
+            return general
+        fast_decoder_of: Callable[[int, Decoder], Decoder] = _function(self.fast_decoder_of)
+        return fast_decoder_of(version, general)
 
 
 def _function(named: T | str) -> T:
@@ -86,7 +95,13 @@ APIS: dict[int, Api] = {
         needs=on_each(Op.WRITE, TOPIC),
         fast_path_of="produce_fast_path.fast_path_of",
     ),
-    1: _api("handlers.fetch.handle_fetch", 4, 18, on_each(Op.READ, TOPIC)),
+    1: Api(
+        "handlers.fetch.handle_fetch",
+        advertised=(4, 18),
+        served=(4, 18),
+        needs=on_each(Op.READ, TOPIC),
+        fast_decoder_of="fetch_decoder.fast_decoder_of",
+    ),
     2: _read("handlers.list_offsets.handle_list_offsets", 1, 11, on_each(Op.DESCRIBE, TOPIC)),
     3: _read("handlers.metadata.handle_metadata", 0, 13, on_each(Op.DESCRIBE, TOPIC)),
     8: _api("handlers.offsets.handle_offset_commit", 2, 10, on_group(Op.READ, topics=Op.READ)),

@@ -302,6 +302,7 @@ class Dispatcher:
             row.handler = self._interceptor.around(row.handler, key)
         elif self._tracer is None:  # both need the decoded request
             row.fast_path = api.load_fast_path(self._services, version)
+            row.decode = api.load_fast_decoder(version, row.decode)
         return row
 
     def _refuse_version(

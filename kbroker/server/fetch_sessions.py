@@ -37,13 +37,14 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError, NotLoaded
-from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset, FetchPartition
+from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
 from kbroker.security.acls import Resource
 from kbroker.server.call import Access, Call
 from kbroker.server.fetch_answers import PartitionAnswer, TopicKey
+from kbroker.server.fetch_decoder import AnyPartition
 from kbroker.server.recent_uses import READ_TOPIC, SESSION_NOTE_SECONDS, USES_MAX
 from kbroker.storage.segments.region import Region
 from kbroker.storage.segments.scan import NotCached
@@ -133,7 +134,7 @@ class SessionPartition(Watcher):
         self.sifted_headers = 0  # the cost of the last read, in a compacted log
         self.not_loaded: NotLoaded | None = None  # why the last read got nothing from an archive
 
-    def update(self, asked: FetchPartition) -> None:
+    def update(self, asked: AnyPartition) -> None:
         """Take the offset, the size limit and the epochs from a request."""
         self.offset = asked.fetch_offset
         self.max_bytes = asked.partition_max_bytes
@@ -413,7 +414,7 @@ class FetchSession:
             self.decided_only = decided_only
             self.mark_all_ready()
 
-    def follow(self, topic: TopicKey, asked: FetchPartition) -> None:
+    def follow(self, topic: TopicKey, asked: AnyPartition) -> None:
         """Add a partition, or move on in one to the offset of the request."""
         key = (topic, asked.partition)
         entry = self.entries.get(key)

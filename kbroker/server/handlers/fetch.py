@@ -50,23 +50,18 @@ Invariants
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from kbroker.cooperative import STEP_SECONDS, Awaited, Steps, Work, is_large, slices
 from kbroker.errors import KafkaError
 from kbroker.net.responses import Encoded, Slot
 from kbroker.observe import logs
-from kbroker.protocol.messages.fetch import (
-    FetchableTopicResponse,
-    FetchPartition,
-    FetchRequest,
-    FetchResponse,
-    FetchTopic,
-    ForgottenTopic,
-)
+from kbroker.protocol.messages.fetch import FetchableTopicResponse, FetchResponse, ForgottenTopic
 from kbroker.protocol.wire import compile_builder
 from kbroker.server.call import Call, Pause
 from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS, PartitionAnswer, TopicKey, plain_frame
+from kbroker.server.fetch_decoder import AnyPartition, AnyRequest, AnyTopic
 from kbroker.server.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
@@ -107,7 +102,7 @@ _topic_by_id: Final = compile_builder(FetchableTopicResponse, "topic_id", "parti
 
 
 def handle_fetch(
-    services: Services, call: Call, request: FetchRequest
+    services: Services, call: Call, request: AnyRequest
 ) -> FetchResponse | Slot | Steps[FetchResponse]:
     """Fetch: v4-18.
 
@@ -147,7 +142,7 @@ def handle_fetch(
     return fetch.take_response()
 
 
-def _session_of(services: Services, call: Call, request: FetchRequest) -> FetchSession:
+def _session_of(services: Services, call: Call, request: AnyRequest) -> FetchSession:
     """Return the session that this request goes on in, opens, or is; it does not follow yet what the request says."""
     sessions = services.sessions
     with_ids = call.version >= FIRST_WITH_TOPIC_IDS
@@ -188,7 +183,7 @@ class _Fetch(WaitingRequest, Reader):
         "_woken",
     )
 
-    def __init__(self, services: Services, call: Call, request: FetchRequest, session: FetchSession) -> None:
+    def __init__(self, services: Services, call: Call, request: AnyRequest, session: FetchSession) -> None:
         self._services = services
         self._call = call
         self._session = session
@@ -250,7 +245,7 @@ class _Fetch(WaitingRequest, Reader):
 
     # -- following
 
-    def follow(self, topic: FetchTopic, partitions: list[FetchPartition]) -> None:
+    def follow(self, topic: AnyTopic, partitions: Sequence[AnyPartition]) -> None:
         """Follow these partitions of a topic, or go on in them."""
         session, key = self._session, topic.topic_id if self._by_id else topic.topic
         for partition in partitions:
@@ -268,9 +263,10 @@ class _Fetch(WaitingRequest, Reader):
             self._wait_ms = 0
         self._services.sessions.admit(self._session)
 
-    def _follow_in_steps(self, request: FetchRequest) -> Work[None]:
+    def _follow_in_steps(self, request: AnyRequest) -> Work[None]:
         for topic in request.topics:
-            for partitions in slices(topic.partitions):
+            asked: list[AnyPartition] = list(topic.partitions)
+            for partitions in slices(asked):
                 self.follow(topic, partitions)
                 yield len(partitions)
             yield 1
@@ -449,7 +445,7 @@ class _Fetch(WaitingRequest, Reader):
         self.end()
         return slot.fill(self.take_response()) if frame is None else slot.fill_encoded(frame)
 
-    def as_job(self, serving: Work[None], request: FetchRequest | None) -> Steps[FetchResponse]:
+    def as_job(self, serving: Work[None], request: AnyRequest | None) -> Steps[FetchResponse]:
         """Run `serve` with pauses. `request` is followed first, unless that is done."""
         sessions, session = self._services.sessions, self._session
         session_id = session.id
