@@ -10,7 +10,7 @@ import sys
 from collections.abc import Mapping
 from functools import lru_cache
 from struct import Struct, pack
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kbroker.cooperative import Work, is_large
 from kbroker.coordination.newest_records import KeyRules
@@ -42,6 +42,16 @@ _PLAIN_VALUE = Struct(">hqiBqBBB16s")  # an offset of version 4 without metadata
 _EMPTY_STRING = 1
 _ONE_TAG, _TOPIC_ID, _UUID_BYTES = 1, 0, 16
 _PLAIN = (OFFSET_VERSION, _EMPTY_STRING, _ONE_TAG, _TOPIC_ID, _UUID_BYTES)
+
+# Every commit writes offset records, so the usual ones are packed directly instead of by the general codec.
+_pack_int16: Final = _INT16.pack
+_pack_int32: Final = _INT32.pack
+_pack_before_metadata: Final = Struct(">hqiB").pack  # version, offset, leader epoch, metadata length + 1
+_pack_after_metadata: Final = Struct(">q3s16s").pack  # commit time, _TOPIC_ID_TAG, topic id
+_TOPIC_ID_TAG: Final = bytes([_ONE_TAG, _TOPIC_ID, _UUID_BYTES])
+_OFFSET_KEY_TYPE: Final = _pack_int16(OFFSET_COMMIT)
+# The length of such metadata fits in one byte. By default, franz-go commits its member id as metadata.
+_SHORT_METADATA_BYTES_MAX: Final = 126
 
 Record = tuple[bytes, bytes | None]
 
@@ -96,24 +106,23 @@ class OffsetKeys:
     def key(self, topic: str, partition: int) -> bytes:
         """Return the key for a partition. Several partitions of one topic in a row are cheap."""
         if topic != self._topic:
-            whole = encode_body(OffsetCommitKey(group=self._group_id, topic=topic), 0)
-            self._topic, self._prefix = topic, _INT16.pack(OFFSET_COMMIT) + whole[: -_INT32.size]
-        return self._prefix + _INT32.pack(partition)
+            self._topic, self._prefix = topic, _OFFSET_KEY_TYPE + _string(self._group_id) + _string(topic)
+        return self._prefix + _pack_int32(partition)
+
+
+def _string(text: str) -> bytes:
+    encoded = text.encode()
+    return _pack_int16(len(encoded)) + encoded
 
 
 def offset_value(offset: Offset) -> bytes:
     """Return the value for a committed offset."""
-    if not offset.metadata and offset.expire_ms < 0 and offset.topic_id != ZERO_UUID:
-        return _PLAIN_VALUE.pack(
-            OFFSET_VERSION,
-            offset.offset,
-            offset.leader_epoch,
-            _EMPTY_STRING,
-            offset.commit_ms,
-            _ONE_TAG,
-            _TOPIC_ID,
-            _UUID_BYTES,
-            offset.topic_id,
+    metadata = offset.metadata.encode()
+    if len(metadata) <= _SHORT_METADATA_BYTES_MAX and offset.expire_ms < 0 and offset.topic_id != ZERO_UUID:
+        return (
+            _pack_before_metadata(OFFSET_VERSION, offset.offset, offset.leader_epoch, len(metadata) + 1)
+            + metadata
+            + _pack_after_metadata(offset.commit_ms, _TOPIC_ID_TAG, offset.topic_id)
         )
     version = OFFSET_VERSION if offset.expire_ms < 0 else OFFSET_VERSION_THAT_EXPIRES
     value = OffsetCommitValue(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kbroker.cooperative import SLICE, run_now
@@ -49,6 +49,14 @@ def test_the_key_of_an_offset():
     assert KEY == keys.key("t", 7)
     assert b"\0\1\0\1g\0\2tu\0\0\0\0" == keys.key("tu", 0)
     assert KEY == keys.key("t", 7)
+
+
+@given(st.text(), st.text(), st.integers(0, 2**31 - 1))
+@example("é" * 16_383 + "x", "t", 0)  # the longest group id that a request can contain
+def test_the_key_of_an_offset_matches_the_general_codec(group, topic, partition):
+    key = OffsetCommitKey(group=group, topic=topic, partition=partition)
+
+    assert b"\0\1" + encode_body(key, 0) == OffsetKeys(group).key(topic, partition)
 
 
 def test_an_offset_is_written_in_version_4_with_its_topic_id():
@@ -96,6 +104,8 @@ def test_an_offset_with_a_time_to_expire_is_written_in_version_1():
         topic_id=st.sampled_from([ID, NO_ID]),
     )
 )
+@example(Offset(1, 2, "é" * 63, 3, -1, ID))  # the longest metadata whose length fits in one byte
+@example(Offset(1, 2, "é" * 63 + "x", 3, -1, ID))
 def test_the_fast_encoding_of_an_offset_equals_the_codecs(offset):
     fields = dict(zip(("offset", "leader_epoch", "metadata", "commit_timestamp"), offset[:4], strict=True))
 
