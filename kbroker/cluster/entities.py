@@ -121,11 +121,12 @@ class PartitionState:
 class Topic:
     """A topic: its name, its id, its partitions by number."""
 
-    __slots__ = ("id", "name", "partitions")
+    __slots__ = ("id", "name", "partitions", "wire_id")
 
     def __init__(self, name: str, id: UUID, partitions: list[PartitionState]) -> None:
         self.name = name
         self.id = id
+        self.wire_id = id.bytes  # the form that requests use: converting to or from a UUID is slow
         self.partitions = partitions
 
     def __repr__(self) -> str:

@@ -61,10 +61,10 @@ class ClusterState:
         self.parts = Parts(
             Ids(), brokers, topics, configs, Users(), backups, LostPartitions(self, backups), archives
         )
-        self.topics, self.topics_by_id = (
-            topics.by_name,
-            topics.by_id,
-        )  # no properties: every request reads them
+        # These are not properties, because every request reads them.
+        self.topics = topics.by_name
+        self.topics_by_id = topics.by_id
+        self.topics_by_wire_id = topics.by_wire_id
         self.level_in_use = 0  # the highest feature level of any command so far
         self._parts: tuple[Part, ...] = self.parts
         self._handlers: Handlers = dict.fromkeys(

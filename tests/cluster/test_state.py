@@ -74,6 +74,7 @@ def test_a_new_topic_is_led_by_its_first_replica_with_all_in_sync():
 
     topic = state.topics["orders"]
     assert topic is state.topics_by_id[topic.id]
+    assert topic is state.topics_by_wire_id[topic.id.bytes]
     assert [(2, 0, (2, 1), (2, 1), 0)] * 2 == [
         (each.leader, each.leader_epoch, each.replicas, each.isr, each.version) for each in topic.partitions
     ]
@@ -107,7 +108,7 @@ def test_a_deleted_topic_frees_its_name_and_leaves_no_configs():
 
     assert "a.b" == deleted.name
     assert [deleted] == moved.topics_deleted
-    assert {} == state.topics == state.topics_by_id == state.configs
+    assert {} == state.topics == state.topics_by_id == state.topics_by_wire_id == state.configs
     assert state.colliding("a_b") is None
 
 
@@ -442,3 +443,4 @@ def test_epochs_and_versions_never_fall(commands):
                 assert now[1] >= before[1]
                 seen[topic, index] = now
         assert set(state.topics_by_id) == {topic.id for topic in state.topics.values()}
+        assert {topic.id.bytes: topic for topic in state.topics.values()} == state.topics_by_wire_id

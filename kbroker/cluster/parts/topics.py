@@ -25,13 +25,14 @@ TopicResult = Topic | KafkaError
 
 
 class Topics:
-    """A `Part` of the cluster's state. `by_name` and `by_id` stay the same objects."""
+    """A `Part` of the cluster's state. `by_name`, `by_id` and `by_wire_id` stay the same objects."""
 
     def __init__(self, state: StateView, configs: Configs) -> None:
         self._state = state
         self._configs = configs
         self.by_name: dict[str, Topic] = {}
         self.by_id: dict[UUID, Topic] = {}
+        self.by_wire_id: dict[bytes, Topic] = {}
         self.deleted: dict[UUID, None] = {}  # the last DELETED_MAX: their folders may be removed
         self.tombstone_bounds: dict[tuple[UUID, int], c.TombstoneBound] = {}  # by topic id and partition
         # The partitions that each coordinators' topic had at its first use. Keys would move if later ones counted.
@@ -204,6 +205,7 @@ class Topics:
     def _add(self, topic: Topic, configs: dict[str, str], change: Change) -> None:
         self.by_name[topic.name] = topic
         self.by_id[topic.id] = topic
+        self.by_wire_id[topic.wire_id] = topic
         self._remember_collision(topic.name)
         if topic.name == GROUPS_TOPIC:
             self.shard_counts[GROUPS_TOPIC] = len(topic.partitions)
@@ -230,6 +232,7 @@ class Topics:
         if topic is None:
             return KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
         del self.by_name[topic.name]
+        del self.by_wire_id[topic.wire_id]
         self._forget_collision(topic.name)
         self.shard_counts.pop(topic.name, None)
         self._configs.drop_topic(topic.name)
