@@ -175,6 +175,15 @@ async def test_many_offsets_are_committed_in_slices(house, groups):
     assert [ErrorCode.NONE] * (3 * SLICE + 5) + [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] == errors
 
 
+def test_a_commit_with_many_topics_and_no_partitions_is_handled_in_slices(house):
+    request = OffsetCommitRequest(group_id="g", topics=[OffsetCommitRequestTopic(name=name) for name in MANY])
+
+    response, pauses = ask(house, handle_offset_commit, request, 8)
+
+    assert 3 == pauses
+    assert MANY == [each.name for each in response.topics]
+
+
 async def test_an_error_of_a_large_commit_is_that_of_each_partition_that_there_is(house, groups):
     groups.answer = CommitResult(ErrorCode.ILLEGAL_GENERATION)
     house.services = house.services_with(groups=groups, clock=house.clock)

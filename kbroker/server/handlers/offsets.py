@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
-from uuid import UUID
+from typing import Final
 
 from kbroker.cluster.state import ClusterState, Topic
-from kbroker.cooperative import Awaited, Steps, Work
+from kbroker.cooperative import Awaited, Steps, Work, is_large
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.net.responses import Slot
 from kbroker.protocol.messages.offsets import (
     OffsetCommitRequest,
+    OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
     OffsetCommitResponse,
     OffsetCommitResponsePartition,
@@ -22,23 +22,26 @@ from kbroker.protocol.messages.offsets import (
     OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 )
-from kbroker.protocol.wire import ZERO_UUID
+from kbroker.protocol.wire import compile_builder
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.pending import PendingResponse
 from kbroker.server.services import Services
 
-GROUP_NOT_FOUND_FROM = 9  # OffsetCommit answers GROUP_ID_NOT_FOUND; before, ILLEGAL_GENERATION
-MEMBER_EPOCHS_FROM = 9
-TOPIC_IDS_FROM = 10
+GROUP_NOT_FOUND_FROM: Final = 9  # OffsetCommit answers GROUP_ID_NOT_FOUND; before, ILLEGAL_GENERATION
+MEMBER_EPOCHS_FROM: Final = 9
+TOPIC_IDS_FROM: Final = 10
 INT64_MAX = 2**63 - 1
-KEPT_AS_USUAL = -1  # retention time and expiry time: by the broker's offsets.retention.minutes
-_PARTITIONS_PER_YIELD = 50  # each yield reads the clock, and a usual commit needs none
+KEPT_AS_USUAL: Final = -1  # retention time and expiry time: by the broker's offsets.retention.minutes
+
+_response_of: Final = compile_builder(OffsetCommitResponse, "topics")
+_topic_response_of: Final = compile_builder(OffsetCommitResponseTopic, "name", "topic_id", "partitions")
+_partition_response_of: Final = compile_builder(OffsetCommitResponsePartition, "partition_index")
 
 
 def handle_offset_commit(
     services: Services, call: Call, request: OffsetCommitRequest
-) -> Work[OffsetCommitResponse | Slot]:
+) -> OffsetCommitResponse | Slot | Work[OffsetCommitResponse | Slot]:
     """OffsetCommit: v2-10.
 
     Answered when the offsets are on disk. Partitions that do not exist and metadata that is too long are refused one by
@@ -46,74 +49,113 @@ def handle_offset_commit(
     v2-v4 retention time · v6 leader epochs (KIP-320) · v7 instance ids (KIP-345) · v8 flexible · v9 GROUP_ID_NOT_FOUND,
     member epochs (KIP-848) · v10 topic ids
     """
-    version, access, response = call.version, call.access, OffsetCommitResponse()
-    known: list[OffsetCommitResponsePartition] = []  # what the group decides about
-    offsets: list[tuple[str, int, Offset]] = []
-    metadata_max, now_ms = services.settings.offset_metadata_max_bytes, services.clock.wall_ms()
-    retention_ms = request.retention_time_ms
-    expire_ms = min(now_ms + retention_ms, INT64_MAX) if retention_ms != KEPT_AS_USUAL else KEPT_AS_USUAL
-    worked = 0
+    builder = _CommitBuilder(services, call, request)
+    if is_large(sum(1 + len(asked.partitions) for asked in request.topics)):
+        return _commit_in_steps(builder, request)
     for asked in request.topics:
-        topic = _topic_of(services.cluster.state, version, asked)
-        key: str | bytes = asked.name if version < TOPIC_IDS_FROM else asked.topic_id
-        allowed = access is None or key in access.topics or access.allows(Resource.TOPIC, key, True)
-        count = len(topic.partitions) if topic is not None and allowed else 0
-        # Also for a topic named by its name: a new topic of that name must not get the offsets of the old one.
-        topic_id = ZERO_UUID if topic is None else topic.id.bytes
-        answers: list[OffsetCommitResponsePartition] = []
-        response.topics.append(
-            OffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id, partitions=answers)
-        )
-        worked += 1
-        if worked >= _PARTITIONS_PER_YIELD:
-            yield worked
-            worked = 0
-        for each in asked.partitions:
-            worked += 1
-            if worked >= _PARTITIONS_PER_YIELD:
-                yield worked
-                worked = 0
-            index, metadata = each.partition_index, each.committed_metadata or ""
-            answer = OffsetCommitResponsePartition(partition_index=index)
-            answers.append(answer)
-            if topic is None or not 0 <= index < count:
-                answer.error_code = _why_refused(version, topic, allowed)
-                continue
-            known.append(answer)
-            if len(metadata) * 2 > metadata_max and characters(metadata) > metadata_max:
-                answer.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
-                continue
-            offset, epoch = each.committed_offset, each.committed_leader_epoch
-            offsets.append((topic.name, index, Offset(offset, epoch, metadata, now_ms, expire_ms, topic_id)))
-    if not known:
-        return response
-    call.note_group(request.group_id)
-    to = PendingResponse(partial(_commit_response, response, known), version)
-    services.groups.commit(request.group_id, _commit(request, version, offsets, to))
-    return to.outcome()
+        builder.begin_topic(asked)
+        for partition in asked.partitions:
+            builder.add_partition(partition)
+    return builder.submit()
 
 
-def _commit(
-    request: OffsetCommitRequest,
-    version: int,
-    offsets: list[tuple[str, int, Offset]],
-    to: Callable[[CommitResult], None],
-) -> Commit:
-    return Commit(
-        to,
-        request.generation_id_or_member_epoch,
-        request.member_id,
-        request.group_instance_id,
-        tuple(offsets),
-        None,
-        version >= MEMBER_EPOCHS_FROM,
+def _commit_in_steps(
+    builder: _CommitBuilder, request: OffsetCommitRequest
+) -> Work[OffsetCommitResponse | Slot]:
+    for asked in request.topics:
+        builder.begin_topic(asked)
+        yield 1
+        for partition in asked.partitions:
+            builder.add_partition(partition)
+            yield 1
+    return builder.submit()
+
+
+class _CommitBuilder:
+    """Checks the partitions of one OffsetCommit request, and collects their offsets and their responses."""
+
+    __slots__ = (
+        "_answers",
+        "_call",
+        "_expire_ms",
+        "_is_allowed",
+        "_known",
+        "_metadata_max",
+        "_now_ms",
+        "_offsets",
+        "_request",
+        "_services",
+        "_topic",
+        "_topic_responses",
     )
+
+    def __init__(self, services: Services, call: Call, request: OffsetCommitRequest) -> None:
+        self._services = services
+        self._call = call
+        self._request = request
+        self._metadata_max = services.settings.offset_metadata_max_bytes
+        self._now_ms = services.clock.wall_ms()
+        self._expire_ms: int = KEPT_AS_USUAL
+        if request.retention_time_ms != KEPT_AS_USUAL:
+            self._expire_ms = min(self._now_ms + request.retention_time_ms, INT64_MAX)
+        self._topic_responses: list[OffsetCommitResponseTopic] = []
+        self._known: list[OffsetCommitResponsePartition] = []  # an error of the group applies to these
+        self._offsets: list[tuple[str, int, Offset]] = []
+        # The current topic, and the responses for its partitions.
+        self._topic: Topic | None = None
+        self._is_allowed = False
+        self._answers: list[OffsetCommitResponsePartition] = []
+
+    def begin_topic(self, asked: OffsetCommitRequestTopic) -> None:
+        """Look up and authorize the topic whose partitions are added next."""
+        version, access = self._call.version, self._call.access
+        key: str | bytes = asked.name if version < TOPIC_IDS_FROM else asked.topic_id
+        self._topic = _topic_of(self._services.cluster.state, version, asked)
+        self._is_allowed = access is None or key in access.topics or access.allows(Resource.TOPIC, key, True)
+        self._answers = []
+        self._topic_responses.append(_topic_response_of(asked.name, asked.topic_id, self._answers))
+
+    def add_partition(self, asked: OffsetCommitRequestPartition) -> None:
+        """Accept or refuse the offset for one partition of the current topic."""
+        topic, index, metadata = self._topic, asked.partition_index, asked.committed_metadata or ""
+        answer = _partition_response_of(index)
+        self._answers.append(answer)
+        if topic is None or not self._is_allowed or not 0 <= index < len(topic.partitions):
+            answer.error_code = _why_refused(self._call.version, topic, self._is_allowed)
+            return
+        self._known.append(answer)
+        if len(metadata) * 2 > self._metadata_max and characters(metadata) > self._metadata_max:
+            answer.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
+            return
+        # The topic id is always stored, so that a new topic with the same name does not inherit the offset.
+        epoch = asked.committed_leader_epoch
+        offset = Offset(asked.committed_offset, epoch, metadata, self._now_ms, self._expire_ms, topic.wire_id)
+        self._offsets.append((topic.name, index, offset))
+
+    def submit(self) -> OffsetCommitResponse | Slot:
+        """Pass the offsets to the group. Return the response, or its slot if the group responds later."""
+        request, version, response = self._request, self._call.version, _response_of(self._topic_responses)
+        if not self._known:
+            return response
+        self._call.note_group(request.group_id)
+        to = PendingResponse(partial(_commit_response, response, self._known), version)
+        commit = Commit(
+            to,
+            request.generation_id_or_member_epoch,
+            request.member_id,
+            request.group_instance_id,
+            tuple(self._offsets),
+            None,
+            version >= MEMBER_EPOCHS_FROM,
+        )
+        self._services.groups.commit(request.group_id, commit)
+        return to.outcome()
 
 
 def _topic_of(state: ClusterState, version: int, asked: OffsetCommitRequestTopic) -> Topic | None:
     if version < TOPIC_IDS_FROM:
         return state.topics.get(asked.name)
-    return state.topics_by_id.get(UUID(bytes=asked.topic_id))
+    return state.topics_by_wire_id.get(asked.topic_id)
 
 
 def _why_refused(version: int, topic: Topic | None, allowed: bool) -> ErrorCode:

@@ -89,6 +89,12 @@ async def test_the_group_gets_offset_epoch_and_metadata(house, groups, version):
     encode_body(answer, version)
 
 
+def test_a_small_commit_is_handled_without_a_job(house):
+    answer = handle_offset_commit(house.services, house.call(8), commit(topic(partition(0))))
+
+    assert [[(0, 0)]] == codes(answer)
+
+
 async def test_a_retention_time_becomes_an_expiry(house, groups):
     await house.ask(handle_offset_commit, commit(topic(partition(0)), retention_time_ms=1000), version=4)
 
