@@ -72,7 +72,7 @@ MACOS_TESTS := tests/macos tests/readme tests/net tests/peers/test_links.py test
 	$(patsubst %,tests/testing/test_%.py,broker apart cluster) $(patsubst %,tests/storage/test_%.py,disk write_back)
 # The unit tests that use the compiled modules most. CI runs them on both builds.
 HOT_PATH_TESTS := tests/net tests/replication tests/coordination tests/transactions \
-	$(patsubst %,tests/protocol/test_%.py,record_fields validation) $(patsubst %,tests/server/test_%.py,large_requests decompression_queue) \
+	$(patsubst %,tests/protocol/test_%.py,record_fields validation) $(patsubst %,tests/server/test_%.py,large_requests decompression_queue fetch_decoder) \
 	$(patsubst %,tests/testing/faults/test_%.py,requests events) $(patsubst %,tests/node/test_%.py,slow_logs cold_reads)
 COMPAT_TESTS ?= tests/compat
 SIM_TESTS ?= tests/sim
@@ -157,7 +157,7 @@ fuzz: $(DEV_STAMP)  ## feed mutated input to the parsers (ROUNDS=200000; SEED=N 
 		tests/client/test_decoding.py tests/console/test_shown_is_found.py tests/cli/records/test_json_lines.py \
 		tests/security/test_acl_hosts.py tests/cli/test_moving_fuzz.py tests/provisioning/test_fuzz.py \
 		tests/protocol/test_lz4_blocks.py tests/protocol/test_usual_frames.py tests/protocol/test_record_readers.py tests/protocol/test_record_fields.py \
-		tests/schemas/test_avro_data.py tests/schemas/test_protobuf_data.py \
+		tests/server/test_fetch_decoder.py tests/schemas/test_avro_data.py tests/schemas/test_protobuf_data.py \
 		tests/schemas/test_fuzz.py tests/schemas/test_json_schema_reads.py tests/schemas/test_protobuf_reads.py \
 		--timeout 0 --show-capture=no $(PYTEST_ARGS)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -18,6 +20,7 @@ from kbroker.protocol.messages.fetch import (
 from kbroker.server.apis import APIS
 from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS
 from kbroker.server.fetch_decoder import FIRST_WITH_REPLICA_STATE, LAST_VERSION, SmallRequest, decode_small
+from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 TOPIC = b"t" * 16
 VERSIONS = range(FIRST_WITH_TOPIC_IDS, LAST_VERSION + 1)
@@ -91,6 +94,18 @@ def test_a_damaged_request_is_accepted_only_with_the_values_of_the_general_decod
                 accepted += 1
                 assert values_of(decode(FetchRequest, version, damaged)) == values_of(small)
     assert accepted > len(body)
+
+
+def test_both_decoders_agree_on_mutated_requests():
+    chance, request = random.Random(SEED), FetchRequest(topics=[topic_of(2), topic_of(1)], rack_id="zone")
+    accepted = 0
+    for _ in range(ROUNDS):
+        version = chance.choice(VERSIONS)
+        body = mutated(chance, encode_body(request, version))
+        if (small := decode_small(memoryview(body), version)) is not None:
+            accepted += 1
+            assert values_of(decode(FetchRequest, version, body)) == values_of(small), body
+    assert accepted > ROUNDS // 10
 
 
 @pytest.mark.parametrize(
