@@ -20,8 +20,9 @@ from bench.page.result import Result
 from bench.service_rows import REQUESTS, ServiceRow
 
 RATE = 300
-# A higher median latency means that the brokers did not get all the CPU that they needed.
-MEDIAN_MS_MAX = 100
+# A higher median latency means that the brokers did not get all the CPU that they needed. With enough CPU, the median
+# is little more than the producers' linger time of 5 ms.
+MEDIAN_MS_MAX = 25
 
 
 class Requests(NamedTuple):

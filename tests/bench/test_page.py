@@ -480,7 +480,7 @@ def test_the_cpu_limit_on_autopilot_is_compared_with_the_busiest_broker(percent,
 
 
 def test_an_overloaded_row_is_not_used_for_sizing():
-    starved = {"services_three-300_cpu": 10, "services_three-300_p50": 2000}
+    starved = {"services_three-300_cpu": 10, "services_three-300_p50": 50}
     result = result_with({}, service_figures() | starved)
 
     assert NO_RESULT in text.blocks(result)["request-costs"]
