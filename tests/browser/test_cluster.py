@@ -28,7 +28,7 @@ def guarded(peer_kind, tmp_path):
         peer.close()
 
 
-def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
+def test_two_users_see_only_what_their_acls_allow(open_page, guarded, peer_kind):
     (peer, servers), [port] = guarded, free_ports(1)
     with ExternalBroker(peer.plain.servers) as broker, RawClient(("127.0.0.1", peer.port)) as admin:
         for name in ("annes", "bobs"):
@@ -84,11 +84,13 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded):
             "/groups/annes",
             "/acls",
             "/users",
-            "/clients",
         ):
             assert 403 == bob.goto(path).status
             assert "for anne alone" not in bob.content()
-        expect(bob.locator(".command")).to_contain_text("kbroker acl allow bob describe --cluster -b ")
+        if peer_kind != "kafka":  # Kafka has no request that lists clients
+            assert 403 == bob.goto("/clients").status
+            assert "for anne alone" not in bob.content()
+            expect(bob.locator(".command")).to_contain_text("kbroker acl allow bob describe --cluster -b ")
         bob.get_by_role("button", name="Log out").click()
         expect(bob.get_by_role("heading")).to_have_text("Log in")
 

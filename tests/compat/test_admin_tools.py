@@ -131,7 +131,7 @@ def test_configs_of_a_topic(run: Run, fail: Run, helper: Client, at: Endpoint, t
     assert "Not a number of type LONG" in fail(CONFIGS, "--alter", *entity, "--add-config", "segment.ms=x")
 
 
-def test_configs_of_a_broker_and_of_all_brokers(run: Run, fail: Run, node: str) -> None:
+def test_configs_of_a_broker_and_of_all_brokers(run: Run, fail: Run, node: str, peer_kind: str) -> None:
     one = ("--entity-type", "brokers", "--entity-name", node)
     every = ("--entity-type", "brokers", "--entity-default")
     option = "log.cleaner.delete.retention.ms"
@@ -139,10 +139,13 @@ def test_configs_of_a_broker_and_of_all_brokers(run: Run, fail: Run, node: str) 
     run(CONFIGS, "--alter", *one, "--add-config", f"{option}=7000000")
     run(CONFIGS, "--alter", *every, "--add-config", f"{option}=8000000")
     try:
-        assert (
+        expected = (
             f"  {option}=7000000 sensitive=false synonyms={{DYNAMIC_BROKER_CONFIG:{option}=7000000, "
             f"DYNAMIC_DEFAULT_BROKER_CONFIG:{option}=8000000, DEFAULT_CONFIG:{option}=86400000}}"
-        ) in run(CONFIGS, "--describe", *one)
+        )
+        if peer_kind == "kafka":  # its broker applies a change some time after the response
+            eventually(lambda: expected in run(CONFIGS, "--describe", *one))
+        assert expected in run(CONFIGS, "--describe", *one)
         assert f"  {option}=8000000 sensitive=false" in run(CONFIGS, "--describe", *every)
         told = run(CONFIGS, "--describe", "--entity-type", "brokers")
         assert f"Dynamic configs for broker {node} are:" in told
@@ -150,6 +153,8 @@ def test_configs_of_a_broker_and_of_all_brokers(run: Run, fail: Run, node: str) 
     finally:
         run(CONFIGS, "--alter", *one, "--delete-config", option)
         run(CONFIGS, "--alter", *every, "--delete-config", option)
+    if peer_kind == "kafka":
+        eventually(lambda: option not in run(CONFIGS, "--describe", *every))
     assert option not in run(CONFIGS, "--describe", *one)
     assert f"  {option}=86400000 " in run(CONFIGS, "--describe", *one, "--all")
     refusal = "Cannot update these configs dynamically: [node.id]"
