@@ -38,8 +38,8 @@ class Target(NamedTuple):
 
     brokers: Peer | Cluster
     flags: dict[str, object]
-    has_probes: bool  # segment syncs are counted, and a bare file is synced beside each row
-    topics: list[str]  # that the rows have left
+    has_probes: bool  # segment syncs are counted, and the disk's own fsync latency is measured
+    topics: list[str]  # created by earlier rounds, and not deleted yet
 
 
 @contextlib.contextmanager

@@ -72,7 +72,7 @@ class Timers:
             if call is not None:
                 try:
                     call()
-                except Exception as error:  # a door: the other timers must still run
+                except Exception as error:  # the other timers must still run
                     logger.exception("timer callback failed", error)
 
     def note_cancelled(self) -> None:

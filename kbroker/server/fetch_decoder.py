@@ -3,8 +3,8 @@
 The general decoders are generated at run time, so they are always interpreted. For a consumer that gets a record or two
 with each request, interpreted decoding would take over a tenth of the CPU time.
 
-This decoder only accepts. It passes a request to the general decoder if the request is large or malformed, or has tagged
-fields, forgotten topics, or a length of more than one byte. Its classes have the same field names as the declared
+This decoder never rejects a request. It passes the request to the general decoder if it is large or malformed, or has
+tagged fields, forgotten topics, or a length of more than one byte. Its classes have the same field names as the declared
 messages, so one handler serves both. Fields that the handler does not use are skipped.
 
 The uncompiled build uses only the general decoder, which is faster there.
