@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import NamedTuple
-from uuid import UUID
 from weakref import WeakValueDictionary
 
 from kbroker.cluster.state import Change, ClusterState
@@ -63,7 +62,7 @@ class TopicCatalog:
     def name_of(self, topic_id: bytes) -> str | None:
         """Return the name of a topic; None if it was deleted."""
         name = self._names.get(topic_id)
-        if name is None and (topic := self._state.topics_by_id.get(UUID(bytes=topic_id))) is not None:
+        if name is None and (topic := self._state.topics_by_wire_id.get(topic_id)) is not None:
             name = self._names[topic_id] = topic.name
         return name
 

@@ -14,7 +14,6 @@ from enum import Enum, auto
 from functools import partial
 from operator import countOf
 from typing import TYPE_CHECKING, Any, Protocol
-from uuid import UUID
 
 from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
 from kbroker.config import Settings, TopicConfig
@@ -182,7 +181,7 @@ class Replicas:
             found = self._caught_up(found)
         if found is not None:
             return found
-        return self._open(self._state.topics_by_id.get(UUID(bytes=topic_id)), partition)
+        return self._open(self._state.topics_by_wire_id.get(topic_id), partition)
 
     def open_partitions(self, *, by_id: bool) -> dict[Any, Partition]:
         """Return the table of the open partitions by topic name or id, and index. It stays current, and is only read.
@@ -231,7 +230,7 @@ class Replicas:
     def _topic(self, topic: str | bytes) -> Topic | None:
         if isinstance(topic, str):
             return self._state.topics.get(topic)
-        return self._state.topics_by_id.get(UUID(bytes=topic))
+        return self._state.topics_by_wire_id.get(topic)
 
     def __iter__(self) -> Iterator[Partition]:
         """Iterate over the open partitions: those with data, and those used since the start."""

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
-from uuid import UUID
 
 from kbroker.cluster.entities import PartitionState
 from kbroker.cluster.state import ClusterState
@@ -146,7 +145,7 @@ class StateShard:
         return ErrorCode.GROUP_ID_NOT_FOUND if action is Action.OPEN and stored is None else ErrorCode.NONE
 
     def _view_of(self, key: ShareKey) -> PartitionState | None:
-        topic = self._cluster.topics_by_id.get(UUID(bytes=key.topic_id))
+        topic = self._cluster.topics_by_wire_id.get(key.topic_id)
         if topic is None or not 0 <= key.partition < len(topic.partitions):
             return None
         return topic.partitions[key.partition]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from types import SimpleNamespace
-from uuid import UUID
 
 import pytest
 
@@ -267,7 +266,7 @@ def share_record(rng, seed, step):
 
 def share_shard(history, rng):
     stand = stand_with(history, rng)
-    cluster = SimpleNamespace(topics_by_id={UUID(bytes=TOPIC_ID): SimpleNamespace(partitions=[1, 2])})
+    cluster = SimpleNamespace(topics_by_wire_id={TOPIC_ID: SimpleNamespace(partitions=[1, 2])})
     loaders = Places(1, stand.broker.scheduler.shards)
     context = ShardContext(cluster, stand.broker.turn, stand.broker.threads, stand.clock, loaders)
     shard = StateShard(stand.partition, context)

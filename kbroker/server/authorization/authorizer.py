@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from sys import getsizeof
 from typing import Any
-from uuid import UUID
 
 from kbroker.cluster.features import NETWORK_ACLS
 from kbroker.cluster.state import ClusterState
@@ -73,7 +72,7 @@ class Authorizer:
         """Return a name as it is, and the name of a topic for its id. None: no topic has the id."""
         if isinstance(key, str):
             return key
-        topic = self._state.topics_by_id.get(UUID(bytes=key))
+        topic = self._state.topics_by_wire_id.get(key)
         return None if topic is None else topic.name
 
     def remember(self, names: Names, key: str | bytes) -> None:

@@ -6,7 +6,6 @@ Addresses are those of the listener that received the request.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from uuid import UUID
 
 from kbroker.cluster.features import CLASSIC_GROUPS
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS, check_topic_name
@@ -221,7 +220,7 @@ class _ResponseBuilder:
         )
 
     def _of_id(self, wire_id: bytes) -> MetadataResponseTopic:
-        topic = self._state.topics_by_id.get(UUID(bytes=wire_id))
+        topic = self._state.topics_by_wire_id.get(wire_id)
         if topic is None:
             return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None, topic_id=wire_id)
         if not self._call.allows(Resource.TOPIC, topic.name):

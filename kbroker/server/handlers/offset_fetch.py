@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from uuid import UUID
-
 from kbroker.cooperative import Work, slices
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import NO_MEMBER, FetchedOffsets, Fetcher, Offset
@@ -185,7 +183,7 @@ def _name(services: Services, by_id: bool, asked: OffsetFetchRequestTopics) -> s
     """Return the name of a requested topic; None if its id is unknown."""
     if not by_id:
         return asked.name
-    topic = services.cluster.state.topics_by_id.get(UUID(bytes=asked.topic_id))
+    topic = services.cluster.state.topics_by_wire_id.get(asked.topic_id)
     return None if topic is None else topic.name
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 from itertools import islice
-from uuid import UUID
 
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError, NotLoaded
@@ -89,7 +88,7 @@ def _session_of(services: Services, call: Call, request: ShareFetchRequest) -> S
 
 def _note_topics(services: Services, call: Call, session: ShareSession) -> None:
     for topic_id in session.topics_to_note(services.clock.monotonic()):
-        topic = services.cluster.state.topics_by_id.get(UUID(bytes=topic_id))
+        topic = services.cluster.state.topics_by_wire_id.get(topic_id)
         if topic is not None and call.shows(Resource.TOPIC, topic.name):
             call.note_use(READ_TOPIC, topic.name)
 

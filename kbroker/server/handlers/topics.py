@@ -490,9 +490,7 @@ def _to_delete(state: ClusterState, call: Call, asked: DeleteTopicState, *, time
     if asked.name is not None and not _may_know_of(call, asked.name):
         return denial(Resource.TOPIC)
     topic = (
-        state.topics_by_id.get(UUID(bytes=asked.topic_id))
-        if asked.name is None
-        else state.topics.get(asked.name)
+        state.topics_by_wire_id.get(asked.topic_id) if asked.name is None else state.topics.get(asked.name)
     )
     if topic is None:
         return KafkaError(ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

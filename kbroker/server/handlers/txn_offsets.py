@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from uuid import UUID
 
 from kbroker.cooperative import Work
 from kbroker.coordination.failures import client_error_of
@@ -67,9 +66,7 @@ class _Plan:
         metadata_max, now_ms = services.settings.offset_metadata_max_bytes, services.clock.wall_ms()
         state, by_id = services.cluster.state, self._call.version >= TOPIC_IDS_FROM
         for asked in self._request.topics:
-            topic = (
-                state.topics_by_id.get(UUID(bytes=asked.topic_id)) if by_id else state.topics.get(asked.name)
-            )
+            topic = state.topics_by_wire_id.get(asked.topic_id) if by_id else state.topics.get(asked.name)
             if denial:
                 refusal = denial
             elif topic is None and by_id:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from typing import Any, cast
-from uuid import UUID
 
 from kbroker.cooperative import Steps
 from kbroker.errors import ErrorCode
@@ -221,7 +220,7 @@ class _Exchange:
 
 
 def _topic_name(services: Services, topic_id: bytes) -> str | None:
-    topic = services.cluster.state.topics_by_id.get(UUID(bytes=topic_id))
+    topic = services.cluster.state.topics_by_wire_id.get(topic_id)
     return None if topic is None else topic.name
 
 
