@@ -41,6 +41,8 @@ def verdict(metric: Metric, spread: Spread) -> str:
     """Say whether the newer build differs: 1.0 within the spread means that it does not."""
     if spread.low <= 1 <= spread.high:
         return "no difference"
+    if metric.describes_load:
+        return "higher" if spread.low > 1 else "lower"
     return "better" if (spread.low > 1) == metric.more_is_better else "WORSE"
 
 

@@ -56,6 +56,7 @@ class Metric:
     peer: str | None = None  # the only broker whose figure is compared with
     repeats: str | None = None  # another metric's key: this line holds its figure against a further target
     disk: str | None = None  # the only disk on which this line is shown
+    describes_load: bool = False  # the figure is neither better nor worse when it changes
 
 
 def _more(key: str, title: str, unit: str, ratio: float | None = None, **more: object) -> Metric:
@@ -290,7 +291,7 @@ def _services(row: ServiceRow) -> Iterator[Metric]:
     yield _less(f"{key}_writes", "  disk writes per broker", "writes/s")
     # A slower broker receives fewer and larger requests.
     for requests, api in REQUESTS.items():
-        yield _more(f"{key}_{requests}", f"  {api} requests", "requests/s")
+        yield _more(f"{key}_{requests}", f"  {api} requests", "requests/s", describes_load=True)
 
 
 def _distance(round_trip_ms: int) -> Iterator[Metric]:

@@ -29,6 +29,11 @@ def test_a_spread_above_one_is_worse_for_cost_and_better_for_speed(key, said):
     assert said == verdict(key, [10.0] * 6, [11.0] * 6)
 
 
+@pytest.mark.parametrize(("now", "said"), [(899.0, "lower"), (901.0, "higher")])
+def test_a_different_request_rate_of_the_load_is_neither_better_nor_worse(now, said):
+    assert said == verdict("services_300_fetches", [900.0] * 6, [now] * 6)
+
+
 def test_the_row_holds_both_medians_and_the_ratio_of_the_pairs():
     (row,) = comparison.rows({"sync1_cpu": {BEFORE: [10.0, 20.0, 30.0], "kbroker": [11.0, 22.0, 33.0]}})
 
