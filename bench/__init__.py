@@ -1,5 +1,6 @@
-"""kbroker and Apache Kafka, measured in turn on one machine with the same client. `make bench`; see __main__.
+"""kbroker and Apache Kafka, measured in turn on one machine with the same client. `make bench` runs it.
 
+options      the command line
 frames       requests as bytes, built once before the clock starts
 client       what a case needs beside its load: connect, create and delete topics, ask for ends
 generator    the loads: they cost as little as Python can, and say how busy they were

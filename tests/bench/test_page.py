@@ -11,10 +11,10 @@ from xml.etree import ElementTree
 import pytest
 import yaml
 
-from bench.__main__ import options
 from bench.cases import FRESH, LOADED, SIDE_BY_SIDE
 from bench.common import Bench
 from bench.metrics import BY_KEY
+from bench.options import options
 from bench.page import __main__ as command
 from bench.page import chart, lines, plan, request_costs, run, sizing, text
 from bench.page.result import NO_RESULT, Method, Result

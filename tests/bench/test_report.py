@@ -7,7 +7,7 @@ import json
 import pytest
 
 from bench import report
-from bench.__main__ import options, run
+from bench.__main__ import run
 from bench.cases import FRESH, KBROKER_ONLY, LOADED
 from bench.clusters import Cluster
 from bench.common import Bench
@@ -21,6 +21,7 @@ from bench.metrics import (
     SEGMENT_SYNCS_MAX,
     WRITE_CALLS_MAX,
 )
+from bench.options import options
 
 
 def row(key: str, values: dict[str, dict[str, list[float]]], busy: dict[str, dict[str, float]] | None = None):

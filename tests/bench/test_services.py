@@ -10,9 +10,10 @@ import subprocess
 import pytest
 
 from bench import services
-from bench.__main__ import options, run
+from bench.__main__ import run
 from bench.clusters import until
 from bench.common import Bench, franz_program
+from bench.options import options
 from tests.compat.registry import require_go
 
 
