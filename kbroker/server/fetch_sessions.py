@@ -207,7 +207,7 @@ class SessionPartition(Watcher):
             if partition is None or partition.gone is not None:
                 self.unwatch()
                 self.partition = None
-                partition = self.partition = partitions.hosted(self.topic, self.index)
+                partition = self.partition = self.session.hosted(partitions, self.topic, self.index)
             log = partition.log
             rack = self.session.rack
             or_follower = not partition.is_leader and self._may_read_follower(partition, partitions)
@@ -357,6 +357,7 @@ class FetchSession:
     """The partitions that one consumer reads, in the order in which it named them."""
 
     __slots__ = (
+        "_open_partitions",
         "access",
         "decided_only",
         "entries",
@@ -389,6 +390,17 @@ class FetchSession:
         # read in an incremental request, without records, but with another watermark or start than the last response
         self.unsent_changes: dict[SessionPartition, None] = {}
         self.on_ready: WaitingRequest | None = None  # the request that waits for a ready partition
+        self._open_partitions: dict[tuple[TopicKey, int], Partition] | None = None  # the broker's table
+
+    def hosted(self, partitions: Replicas, topic: TopicKey, index: int) -> Partition:
+        """Return a partition as `Replicas.hosted` does, but without that uncompiled call if this broker leads it.
+
+        A client without a session needs this lookup for every partition of every request.
+        """
+        if self._open_partitions is None:
+            self._open_partitions = partitions.open_partitions(by_id=isinstance(topic, bytes))
+        partition = self._open_partitions.get((topic, index))
+        return partition if partition is not None and partition.is_leader else partitions.hosted(topic, index)
 
     def belongs_to(self, access: Access | None) -> bool:
         """Tell whether a client may use or end the session: only the principal that opened it may."""
