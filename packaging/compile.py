@@ -15,6 +15,7 @@ An editable install is never compiled: what is edited would not be what runs.
 from __future__ import annotations
 
 import os
+import re
 import sys
 import tempfile
 from pathlib import Path
@@ -33,6 +34,11 @@ if sys.platform == "linux":  # a call of the interpreter takes one jump less
     C_OPTIONS += ("-fno-plt",)
 # Each module has a tiny extension of its own. With its code in the pages of its constants, it takes 3 pages and not 5.
 LINKER_OPTIONS = ("-Wl,-z,noseparate-code",) if sys.platform == "linux" else ()
+# The first line of each generated function that runs only once, when its module is imported.
+_IMPORT_FUNCTION = re.compile(
+    r"(?m)^ *((?:static )?(?:char |int |PyObject \*)(?:CPyDef_\w+___top_level__|CPy(?:Init|InitOnly|Exec)_\w+)"
+    r"\((?:void|PyObject \*module)\))(?: \{)?$"
+)
 CACHE_VARIABLE = "KBROKER_COMPILE_CACHE"
 OPTIMIZATION_VARIABLE = "KBROKER_COMPILE_OPTIMIZATION"
 
@@ -80,6 +86,11 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
         target_dir=str(work / "c"),
         group_name="kbroker",
     )
+    shared = extensions[0]  # it has the code of all modules, and the other extensions only load it
+    cold_header = work / "cold.h"
+    c_code = "\n".join(Path(each).read_text(encoding="utf-8") for each in shared.sources)
+    cold_header.write_text(cold_declarations(c_code))
+    shared.extra_compile_args = [*shared.extra_compile_args, "-include", str(cold_header)]
     for extension in extensions:
         extension.extra_compile_args = [*extension.extra_compile_args, *C_OPTIONS]
         extension.extra_link_args = [*extension.extra_link_args, *LINKER_OPTIONS]
@@ -88,3 +99,13 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
     command.ensure_finalized()
     command.run()
     return {str(path.relative_to(work / "lib")): path for path in map(Path, command.get_outputs())}
+
+
+def cold_declarations(c_code: str) -> str:
+    """Return C declarations that mark the functions that import a module as cold.
+
+    The compiler optimizes cold functions for size, and places them together. Otherwise they are scattered over the
+    library, and Linux maps up to 64 KiB of unused code around each of them into every broker's memory.
+    """
+    declarations = [f"__attribute__((cold)) {each};\n" for each in _IMPORT_FUNCTION.findall(c_code)]
+    return "".join(["typedef struct _object PyObject;\n", *declarations])

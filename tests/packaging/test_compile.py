@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import re
 import tempfile
 from pathlib import Path
 
@@ -81,3 +82,24 @@ def test_an_editable_install_makes_no_folder(compile_py, root, temporary):
     one.finalize("editable", data, "kbroker.whl")
 
     assert ([], {}) == (list(temporary.iterdir()), data["force_include"])
+
+
+@pytest.mark.slow
+def test_only_the_generated_functions_that_import_a_module_are_marked_as_cold(compile_py, root):
+    """This fails if a new version of mypyc names or formats these functions differently."""
+    from mypyc.build import mypycify
+
+    modules = ["one.py", "two.py"]  # mypyc uses other names if there is only one module
+    for module in modules:
+        (root / module).write_text("def served() -> int:\n    return 1\n")
+    shared = mypycify([*compile_py.MYPY_OPTIONS, *modules], group_name="kbroker")[0]
+
+    declarations = compile_py.cold_declarations("".join(Path(each).read_text() for each in shared.sources))
+
+    assert [
+        "CPyDef_one_____top_level__",
+        "CPyExec_one",
+        "CPyExec_one__impl",
+        "CPyInitOnly_one",
+        "CPyInit_one",
+    ] == sorted(re.findall(r"(CPy\w+_one\w*)\(", declarations))
