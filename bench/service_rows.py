@@ -66,6 +66,7 @@ SERVICE_ROWS = (
     ServiceRow(ONE, 1_000, sessions=False),
     ServiceRow(ONE, 1_000, commits=True),
     ServiceRow(SECURED, 300, commits=True),
+    ServiceRow(THREE, 2),
     ServiceRow(THREE, 300, consumers=False),
     ServiceRow(THREE, 300),
     ServiceRow(THREE, 300, commits=True),

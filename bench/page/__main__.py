@@ -14,15 +14,20 @@ from bench.page.result import NO_RESULT, Result
 
 ROOT = Path(__file__).resolve().parents[2]
 STORED, CHART = "docs/reference/performance.json", "docs/reference/performance.svg"
-PAGES = ("README.md", "docs/reference/performance.md", "docs/sizing.md", "helm/gke/README.md")
+PAGES = (
+    "README.md",
+    "docs/reference/performance.md",
+    "docs/sizing.md",
+    "docs/reference/gke.md",
+    "helm/gke/README.md",
+)
 
 
 def files(result: Result, root: Path = ROOT) -> dict[str, str]:
     """Return the content that each generated file has with this result."""
     pages = {name: (root / name).read_text(encoding="utf-8") for name in PAGES}
     placed = {block for page in pages.values() for block in text.block_names(page)}
-    optional = text.service_blocks(result)  # the stored run does not include this case
-    if missing := [name for name in text.blocks(result) if name not in placed and name not in optional]:
+    if missing := [name for name in text.blocks(result) if name not in placed]:
         raise ValueError(
             f"no page has the blocks {', '.join(missing)}. Add <!--bench:NAME--> and <!--/bench-->"
         )

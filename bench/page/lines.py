@@ -11,7 +11,7 @@ from bench.keyed_rows import CODECS
 from bench.metrics import BY_KEY, CPU_LOAD_MAX, ROUND_TRIPS_MS, Metric
 from bench.page.plan import DEFAULTS, KAFKA, KBROKER
 from bench.page.result import Result
-from bench.service_rows import ONE, SERVICE_ROWS
+from bench.service_rows import HEADLINE, ONE, SERVICE_ROWS
 
 # Medians that differ by less are level, however steady their rounds are.
 LEVEL = 1.05
@@ -120,6 +120,7 @@ COMPARED = {
             Line("10,000 records/s: 99th percentile", "deployed1_10k_p99"),
         ),
     ),
+    "services": ("Many small clients", SERVICES),
 }
 
 # The tables of kbroker alone.
@@ -173,6 +174,7 @@ README = (
     Line("records with keys in 100 partitions", "keyed1_full"),
     Line("small requests on 16 connections", "sync16"),
     Line("small requests on one connection", "sync1"),
+    Line("CPU for 100 small clients that commit after each poll", HEADLINE.total_cpu_key),
 )
 
 

@@ -114,7 +114,7 @@ def _services(setup: Setup, start_s: int) -> Step:
 
     # The heaviest rows come first, because they warm Kafka up further.
     rows = [row for row in reversed(SERVICE_ROWS) if row.setup == setup]
-    return Step(tuple(Load("services", brokers(row), 12, service_row=row) for row in rows), start_s)
+    return Step(tuple(Load("services", brokers(row), 11, service_row=row) for row in rows), start_s)
 
 
 # The most important come first: a run that is short of time leaves out the last ones. Within a step, a long load comes

@@ -2,8 +2,12 @@
 
 The model is that the brokers' CPU usage is the sum of each request rate multiplied by that request's cost. Changing
 the record rate cannot separate these costs, because every Produce request causes about three Fetch requests. So the
-model is solved for three rows that have the same record rate but different mixes of requests: producers only, with
-consumers, and with a commit after each poll.
+costs are fitted to four rows with different mixes of requests: nearly idle consumers, producers only, producers and
+consumers, and consumers that commit after each poll.
+
+Three rows would determine the costs exactly, but a Fetch would then be a small difference between two noisy figures.
+The idle row has almost only Fetch requests, and measures their cost directly. The fit minimizes the relative errors,
+so that this row counts as much as the others although it uses little CPU.
 
 The costs include everything that the brokers do in those rows, such as fsync, replication and heartbeats. They are
 derived at a low rate, where few requests share an fsync or an event loop iteration, so they tend to overestimate
@@ -12,6 +16,8 @@ higher loads. The other rows show by how much.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from operator import mul
 from typing import NamedTuple
 
 from bench.keyed_rows import Setup
@@ -19,7 +25,9 @@ from bench.page.plan import KBROKER
 from bench.page.result import Result
 from bench.service_rows import REQUESTS, ServiceRow
 
-RATE = 300
+IDLE_RATE, RATE = 2, 300
+# Costs that miss one of their own rows by more than this share are not published.
+RELATIVE_ERROR_MAX = 0.3
 # A higher median latency means that the brokers did not get all the CPU that they needed. With enough CPU, the median
 # is little more than the producers' linger time of 5 ms.
 MEDIAN_MS_MAX = 25
@@ -43,6 +51,7 @@ class Measured(NamedTuple):
 def source_rows(setup: Setup) -> tuple[ServiceRow, ...]:
     """Return the rows from which the costs are derived."""
     return (
+        ServiceRow(setup, IDLE_RATE),
         ServiceRow(setup, RATE, consumers=False),
         ServiceRow(setup, RATE),
         ServiceRow(setup, RATE, commits=True),
@@ -66,21 +75,29 @@ def measured(result: Result, row: ServiceRow) -> Measured | None:
 
 def costs_of(result: Result, setup: Setup) -> Requests | None:
     """Return the CPU seconds per request, or None if a row is unusable or the rows contradict the model."""
-    producing, reading, committing = (measured(result, row) for row in source_rows(setup))
-    if not (producing and reading and committing and producing.rates.produce):
+    sources = source_rows(setup)
+    rows = [found for row in sources if (found := measured(result, row)) and found.cores]
+    if len(rows) < len(sources) or (fitted := _fitted(rows)) is None:
         return None
-    produce = producing.cores / producing.rates.produce
-    # Both other rows have fetches and commits, which gives two equations with two unknowns.
-    few, many = reading.rates, committing.rates
-    few_cores, many_cores = (each.cores - produce * each.rates.produce for each in (reading, committing))
-    determinant = few.fetch * many.commit - many.fetch * few.commit
-    if determinant <= 0:
-        return None
-    fetch = (few_cores * many.commit - many_cores * few.commit) / determinant
-    commit = (many_cores * few.fetch - few_cores * many.fetch) / determinant
     # Rounding here lets a reader reproduce the manual's estimates from its table of costs.
-    costs = Requests(*(float(f"{cost:.2g}") for cost in (produce, fetch, commit)))
-    return costs if min(costs) > 0 else None
+    costs = Requests(*(float(f"{cost:.2g}") for cost in fitted))
+    errors = [abs(cores_for(row.rates, costs) / row.cores - 1) for row in rows]
+    return costs if min(costs) > 0 and max(errors) <= RELATIVE_ERROR_MAX else None
+
+
+def _fitted(rows: Sequence[Measured]) -> list[float] | None:
+    """Return the costs with the least squared relative errors, or None if the rows do not determine them."""
+    columns = list(zip(*([rate / row.cores for rate in row.rates] for row in rows), strict=True))
+    # The normal equations, solved by Cramer's rule. Their matrix is symmetric, so a row can replace a column.
+    matrix = [[sum(map(mul, first, second)) for second in columns] for first in columns]
+    sums = [sum(column) for column in columns]
+    if (divisor := _determinant(*matrix)) <= 0:
+        return None
+    return [_determinant(*matrix[:at], sums, *matrix[at + 1 :]) / divisor for at in range(len(matrix))]
+
+
+def _determinant(a: Sequence[float], b: Sequence[float], c: Sequence[float]) -> float:
+    return sum(a[at] * (b[at - 2] * c[at - 1] - b[at - 1] * c[at - 2]) for at in range(3))
 
 
 def cores_for(rates: Requests, costs: Requests) -> float:

@@ -29,10 +29,13 @@ _BRACKETS = (
 
 
 def filled(page: str, result: Result) -> str:
-    """Return the page with each of its blocks written anew."""
+    """Return the page with its blocks regenerated. A run without many small clients leaves their blocks unchanged."""
     found = blocks(result)
+    kept = () if has_services(result) else service_blocks(result)
 
     def block(match: re.Match[str]) -> str:
+        if match[1] in kept:
+            return match[0]
         if match[1] not in found:
             raise ValueError(f"there is no block {match[1]}. Choose from {', '.join(found)}")
         content = f"\n{found[match[1]]}\n\n" if found[match[1]] else ""
@@ -64,6 +67,11 @@ def blocks(result: Result) -> dict[str, str]:
     }
 
 
+def has_services(result: Result) -> bool:
+    """Tell whether the run has attempted any row with many small clients."""
+    return any(result.median(KBROKER, row.total_cpu_key) is not None for row in SERVICE_ROWS)
+
+
 def service_blocks(result: Result) -> dict[str, str]:
     """Return the blocks about many small clients."""
     autopilot = [
@@ -75,6 +83,7 @@ def service_blocks(result: Result) -> dict[str, str]:
     return {
         "services": _compared(lines.SERVICES, result),
         "service-details": _service_details(result),
+        "request-method": _request_method(result),
         "request-costs": _request_costs(result),
         "request-example": _request_example(result),
         "request-estimates": _table(
@@ -218,6 +227,16 @@ def _service_details(result: Result) -> str:
         if any(cells):
             table.append([row.title, *cells])
     return _table(["kbroker", "total CPU, % of a core", *columns.values()], table, words=1)
+
+
+def _request_method(result: Result) -> str:
+    m = result.method
+    return _paragraphs(
+        _warning(result),
+        f"The figures in this section were measured on {m.date} with the compiled build of kbroker {m.version} "
+        f"(revision {m.revision}) and its default fsync. All brokers and clients shared {m.cpu}. Each "
+        f"measurement is the median of {_rounds(m.rounds)}.",
+    )
 
 
 def _request_costs(result: Result) -> str:

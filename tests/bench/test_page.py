@@ -39,7 +39,7 @@ def result_with(kafka=(), kbroker=(), **others):
 def service_figures():
     """Return rows in which requests cost 300, 100 and 150 µs on one broker, and twice as much on three."""
     figures = {}
-    mixes = ((300, 0, 0, 9.0), (290, 1000, 20, 19.0), (280, 900, 800, 29.4))
+    mixes = ((2, 200, 20, 2.36), (300, 0, 0, 9.0), (290, 1000, 20, 19.0), (280, 900, 800, 29.4))
     for setup, factor in ((ONE, 1), (THREE, 2)):
         for row, (produces, fetches, commits, cpu) in zip(
             request_costs.source_rows(setup), mixes, strict=True
@@ -430,14 +430,24 @@ def test_request_costs_are_recovered_from_rows_with_different_request_mixes():
     )
 
 
+def test_noise_in_one_row_does_not_decide_the_cost_of_a_fetch():
+    # The difference between these two rows alone would give 54 µs instead of 100.
+    noisy = {"services_300-producers_cpu": 11, "services_300_cpu": 16.5}
+
+    costs = request_costs.costs_of(result_with({}, service_figures() | noisy), ONE)
+
+    assert pytest.approx(100e-6, rel=0.2) == costs.fetch
+
+
 @pytest.mark.parametrize(
     "changed",
     [
         {"services_300-commit_cpu": 15},
         {"services_300-commit_commits": 18},
+        {"services_300_cpu": 50},
         {"services_300-producers_cpu": []},
     ],
-    ids=["commits save CPU", "same request mix", "missing row"],
+    ids=["commits save CPU", "same request mix", "one row does not fit", "missing row"],
 )
 def test_no_request_costs_are_published_from_unusable_rows(changed):
     assert NO_RESULT in text.blocks(result_with({}, service_figures() | changed))["request-costs"]
@@ -487,6 +497,13 @@ def test_an_overloaded_row_is_not_used_for_sizing():
     assert rows(result, "gke-clients")[0].endswith("| unknown | at least 100m | at least 250m |")
 
 
+def test_only_a_run_with_many_small_clients_replaces_their_blocks():
+    page = "<!--bench:request-costs-->\nold\n<!--/bench-->"
+
+    assert page == text.filled(page, result_with({}, {"produce": 100}))
+    assert "| Produce | 300 | 600 |" in text.filled(page, WHOLE)
+
+
 def test_printing_the_service_tables_changes_no_file(clone, capsys):
     assert 0 == command.main([str(clone / "run.json"), "--print-services"], clone)
 
@@ -519,7 +536,7 @@ def test_the_manual_has_the_figures_of_the_stored_run_which_is_whole_and_no_tria
 
     assert [] == [name for name, content in files.items() if content != (command.ROOT / name).read_text()]
     assert [] == result.method.trial
-    keys = [line.key for line in COMPARED]
+    keys = [line.key for line in COMPARED if text.has_services(result) or not line.key.startswith("services")]
     assert min(len(result.rounds(broker, key)) for key in keys for broker in plan.DEFAULTS) >= 3
     assert [] == [
         name for name in command.PAGES if NO_RESULT in files[name] or text.NOT_MEASURED in files[name]
