@@ -11,7 +11,7 @@ from unittest.mock import patch
 from urllib.request import urlopen
 
 from click.testing import CliRunner
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from kbroker.cli import main
 from kbroker.client import share_offsets
@@ -88,7 +88,8 @@ def consumer(broker, group):
 
 def commit(broker, group, offset, topic="t", **more):
     with consumer(broker, group) as client:
-        client.committed([TopicPartition(topic, 0)], LIMIT_S)
+        # Apache Kafka can respond with NOT_COORDINATOR just after it has created its offsets topic.
+        eventually(lambda: client.committed([TopicPartition(topic, 0)], LIMIT_S), despite=KafkaException)
         client.commit(offsets=[TopicPartition(topic, 0, offset, **more)], asynchronous=False)
 
 
