@@ -10,6 +10,7 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.storage.flushing import write_threads
 from kbroker.storage.log_writer import QUEUED_BYTES_MAX
+from kbroker.storage.pacing import admission
 from tests.node.slow_disk import LARGE, MEDIUM, SLOW, SMALL, serve, until
 from tests.support.long import long_except
 
@@ -18,10 +19,12 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", long_except(range(8), 0, 1))
 @pytest.mark.parametrize("operation", ["append", "sync"])
-def test_a_hanging_write_or_sync_of_one_log_delays_no_answer_about_the_others(operation, seed):
+def test_a_hanging_write_or_sync_of_one_log_delays_no_answer_about_the_others(operation, seed, monkeypatch):
     chance = random.Random(seed)
     sizes = [LARGE if operation == "append" else chance.choice([SMALL, LARGE])]
     sizes += chance.choices([SMALL, MEDIUM, LARGE], k=12)
+    # All producers wait while the disk's backlog is at its limit, which depends on the measured speed of this machine.
+    monkeypatch.setattr(admission, "LIMIT_BYTES_MIN", sum(sizes) + LARGE)
 
     async def story(node, disk, clients):
         disk.slow = operation
