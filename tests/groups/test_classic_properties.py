@@ -297,15 +297,22 @@ class Groups(RuleBasedStateMachine):
     def polite_members_make_a_stable_group(self) -> None:
         names = "abcd"[: self.stage.limits.size_max]
         consumers = [Consumer(self.stage, name) for name in names]
+        stable_generation = self.stage.group.generation if self.stage.state is GroupState.STABLE else None
+        earlier_assignments = self.assignments()
         for _ in range(120):
             for consumer in consumers:
                 consumer.poll()
             self.stage.pass_time(1)
         assert GroupState.STABLE is self.stage.state
-        assert [b"mine"] * len(names) == [
-            member.assignment for member in self.stage.group.described().members
-        ]
+        # If no rebalance was needed, the members keep whatever the leader's last random SyncGroup gave them.
+        has_rebalanced = self.stage.group.generation != stable_generation
+        assert (
+            dict.fromkeys(names, b"mine") if has_rebalanced else earlier_assignments
+        ) == self.assignments()
         assert sorted(names) == self.stage.members()
+
+    def assignments(self) -> dict[str, bytes]:
+        return {member.client_id: member.assignment for member in self.stage.group.described().members}
 
 
 class Consumer:
