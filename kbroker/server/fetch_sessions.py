@@ -400,7 +400,9 @@ class FetchSession:
         if self._open_partitions is None:
             self._open_partitions = partitions.open_partitions(by_id=isinstance(topic, bytes))
         partition = self._open_partitions.get((topic, index))
-        return partition if partition is not None and partition.is_leader else partitions.hosted(topic, index)
+        if partition is not None and partition.is_leader and partition.gone is None:
+            return partition
+        return partitions.hosted(topic, index)
 
     def belongs_to(self, access: Access | None) -> bool:
         """Tell whether a client may use or end the session: only the principal that opened it may."""
