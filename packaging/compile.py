@@ -108,4 +108,5 @@ def cold_declarations(c_code: str) -> str:
     library, and Linux maps up to 64 KiB of unused code around each of them into every broker's memory.
     """
     declarations = [f"__attribute__((cold)) {each};\n" for each in _IMPORT_FUNCTION.findall(c_code)]
-    return "".join(["typedef struct _object PyObject;\n", *declarations])
+    # The declarations come before Python.h, which defines PyObject as this struct.
+    return "struct _object;\n" + "".join(declarations).replace("PyObject", "struct _object")
