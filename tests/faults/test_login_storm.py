@@ -1,6 +1,7 @@
 """A broker with little CPU finishes the logins that it has begun, so a storm of them drains. `-s` shows the figures."""
 
 import os
+import select
 import selectors
 import signal
 import threading
@@ -18,7 +19,9 @@ from kbroker.security.sasl.scram import SHA_512
 
 pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(400)]
 
-CLIENTS, CPU_SHARE, STORM_SECONDS_MAX = 2000, 0.25, 90
+CLIENTS, CPU_SHARE = 2000, 0.25
+# A login in the storm may use this many times the broker's CPU time of a login that arrives alone.
+COST_FACTOR_MAX = 3
 
 
 @contextmanager
@@ -41,12 +44,21 @@ def throttled(pid):
         os.kill(pid, signal.SIGCONT)
 
 
-def storm(begin):
+def cpu_seconds_per_login(pid, begin, count=200):
+    """Return the broker's CPU time for a login that arrives alone."""
+    before = machine.cpu_s(pid)
+    for _ in range(count):
+        for descriptor in begin():
+            select.select([descriptor], [], [])
+    return (machine.cpu_s(pid) - before) / count
+
+
+def storm(begin, may_continue):
     """Begin all logins at once, and each again when it fails. Return when each got in, and the number of failures."""
     began, times, failures = time.monotonic(), [], 0
     ready = [begin() for _ in range(CLIENTS)]
     with selectors.DefaultSelector() as selector:
-        while len(times) < CLIENTS and time.monotonic() - began < STORM_SECONDS_MAX:
+        while len(times) < CLIENTS and may_continue():
             again = []
             for steps in ready:
                 try:
@@ -75,12 +87,17 @@ def test_two_thousand_logins_at_once_all_get_in_on_a_quarter_of_a_core(new_clust
     broker = new_cluster(1, options).start()[0]
     secured.create_user(client.Address(broker.port()))
     salted = SHA_512.salted_password(secured.PASSWORD, secured.SALT, secured.ITERATIONS)
+    begin = partial(log_in, broker.port("APPS"), client.trusting(str(certificate.chain)), salted)
+    cpu_s_needed = CLIENTS * cpu_seconds_per_login(broker.pid, begin)
+    cpu_s_before = machine.cpu_s(broker.pid)
+
+    def cost_factor():
+        return (machine.cpu_s(broker.pid) - cpu_s_before) / cpu_s_needed
 
     with throttled(broker.pid):
-        times, failures = storm(
-            partial(log_in, broker.port("APPS"), client.trusting(str(certificate.chain)), salted)
-        )
+        times, failures = storm(begin, lambda: cost_factor() < COST_FACTOR_MAX)
 
+    print(f"{cost_factor():.1f} times the {cpu_s_needed:.1f} s of CPU that the logins need one by one")
     print(
         f"{len(times)} logins, {failures} failures; each 200th after {[round(each) for each in times[199::200]]} s"
     )
