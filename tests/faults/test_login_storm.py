@@ -1,7 +1,6 @@
 """A broker with little CPU finishes the logins that it has begun, so a storm of them drains. `-s` shows the figures."""
 
 import os
-import select
 import selectors
 import signal
 import threading
@@ -47,9 +46,12 @@ def throttled(pid):
 def cpu_seconds_per_login(pid, begin, count=200):
     """Return the broker's CPU time for a login that arrives alone."""
     before = machine.cpu_s(pid)
-    for _ in range(count):
-        for descriptor in begin():
-            select.select([descriptor], [], [])
+    with selectors.DefaultSelector() as selector:
+        for _ in range(count):
+            for descriptor in begin():
+                selector.register(descriptor, selectors.EVENT_READ)
+                selector.select()
+                selector.unregister(descriptor)
     return (machine.cpu_s(pid) - before) / count
 
 
