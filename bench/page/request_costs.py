@@ -26,7 +26,7 @@ from bench.page.result import Result
 from bench.service_rows import REQUESTS, ServiceRow
 
 IDLE_RATE, RATE = 2, 300
-# Costs that miss one of their own rows by more than this share are not published.
+# The costs are not published if their estimate for a source row differs from its measured CPU by more than this share.
 RELATIVE_ERROR_MAX = 0.3
 # A higher median latency means that the brokers did not get all the CPU that they needed. With enough CPU, the median
 # is little more than the producers' linger time of 5 ms.

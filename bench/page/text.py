@@ -233,7 +233,7 @@ def _request_method(result: Result) -> str:
     m = result.method
     return _paragraphs(
         _warning(result),
-        f"The figures in this section were measured on {m.date} with the compiled build of kbroker {m.version} "
+        f"These workloads were measured on {m.date} with the compiled build of kbroker {m.version} "
         f"(revision {m.revision}) and its default fsync. All brokers and clients shared {m.cpu}. Each "
         f"measurement is the median of {_rounds(m.rounds)}.",
     )

@@ -430,7 +430,7 @@ def test_request_costs_are_recovered_from_rows_with_different_request_mixes():
     )
 
 
-def test_noise_in_one_row_does_not_decide_the_cost_of_a_fetch():
+def test_the_idle_row_keeps_the_cost_of_a_fetch_accurate_when_other_rows_are_noisy():
     # The difference between these two rows alone would give 54 µs instead of 100.
     noisy = {"services_300-producers_cpu": 11, "services_300_cpu": 16.5}
 
