@@ -19,6 +19,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.observe import logs
 from tests.support.raw_client import address_of
+from tests.support.routing import UNDER_WAY, until_coordinated
 from tests.support.waiting import LIMIT_S, eventually
 
 QUICK_CLEANER = {"log.cleaner.backoff.ms": 100, "log.initial.task.delay.ms": 100}
@@ -87,9 +88,18 @@ def consumer(broker, group):
 
 
 def commit(broker, group, offset, topic="t", **more):
+    def fetch_offset():
+        try:
+            client.committed([TopicPartition(topic, 0)], LIMIT_S)
+        except KafkaException as error:
+            if error.args[0].code() not in UNDER_WAY:
+                raise
+            return error.args[0].code()
+        return 0
+
     with consumer(broker, group) as client:
         # Apache Kafka can respond with NOT_COORDINATOR just after it has created its offsets topic.
-        eventually(lambda: client.committed([TopicPartition(topic, 0)], LIMIT_S), despite=KafkaException)
+        until_coordinated(fetch_offset)
         client.commit(offsets=[TopicPartition(topic, 0, offset, **more)], asynchronous=False)
 
 
