@@ -38,6 +38,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError, NotLoaded
 from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset
+from kbroker.replication.lookup import PartitionLookup
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
@@ -357,7 +358,7 @@ class FetchSession:
     """The partitions that one consumer reads, in the order in which it named them."""
 
     __slots__ = (
-        "_open_partitions",
+        "_lookup",
         "access",
         "decided_only",
         "entries",
@@ -390,19 +391,13 @@ class FetchSession:
         # read in an incremental request, without records, but with another watermark or start than the last response
         self.unsent_changes: dict[SessionPartition, None] = {}
         self.on_ready: WaitingRequest | None = None  # the request that waits for a ready partition
-        self._open_partitions: dict[tuple[TopicKey, int], Partition] | None = None  # the broker's table
+        self._lookup: PartitionLookup | None = None
 
     def hosted(self, partitions: Replicas, topic: TopicKey, index: int) -> Partition:
-        """Return a partition as `Replicas.hosted` does, but without that uncompiled call if this broker leads it.
-
-        A client without a session needs this lookup for every partition of every request.
-        """
-        if self._open_partitions is None:
-            self._open_partitions = partitions.open_partitions(by_id=isinstance(topic, bytes))
-        partition = self._open_partitions.get((topic, index))
-        if partition is not None and partition.is_leader and partition.gone is None:
-            return partition
-        return partitions.hosted(topic, index)
+        """Return a partition. A client without a session needs this lookup for every partition of every request."""
+        if self._lookup is None:
+            self._lookup = PartitionLookup(partitions, by_id=isinstance(topic, bytes))
+        return self._lookup.hosted(topic, index)
 
     def belongs_to(self, access: Access | None) -> bool:
         """Tell whether a client may use or end the session: only the principal that opened it may."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Protocol, cast
+from typing import Final, Protocol, cast
 
 from kbroker.cooperative import (
     PAUSE,
@@ -35,6 +35,7 @@ from kbroker.protocol.records import RecordBatch
 from kbroker.protocol.validation import NeedsPauses, has_many_records
 from kbroker.protocol.wire import compile_builder
 from kbroker.replication.append_waiters import COMMITTED, WRITTEN, Appended
+from kbroker.replication.lookup import PartitionLookup
 from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import Permit
 from kbroker.security.acls import Resource
@@ -160,7 +161,7 @@ class ProduceContext:
         "admission",
         "encoder",
         "monotonic",
-        "open_partitions",
+        "partitions",
         "quotas",
         "services",
         "turn",
@@ -170,8 +171,7 @@ class ProduceContext:
     def __init__(self, services: Services, version: int, encoder: Encoder | None = None) -> None:
         self.services = services
         self.encoder = encoder
-        by_id = version >= FIRST_WITH_TOPIC_IDS
-        self.open_partitions: dict[Any, Partition] = services.partitions.open_partitions(by_id=by_id)
+        self.partitions = PartitionLookup(services.partitions, by_id=version >= FIRST_WITH_TOPIC_IDS)
         self.admission: Admission = services.directory.admission
         self.quotas = services.quotas
         self.turn = services.turn
@@ -479,9 +479,7 @@ class Produce:
             and not access.allows(Resource.TOPIC, topic, report)
         ):
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
-        partition = self._context.open_partitions.get((topic, batch.index))
-        if partition is None or not partition.is_leader:
-            partition = self._context.services.partitions.hosted(topic, batch.index)
+        partition = self._context.partitions.hosted(topic, batch.index)
         if partition.internal and self._call.client_id != ADMIN_CLIENT_ID:
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION)
         return partition
