@@ -59,7 +59,6 @@ def test_a_small_producer_does_not_wait_long_for_a_follower_that_retires_its_jou
 
 
 @pytest.mark.long
-@pytest.mark.xfail(reason="a saturated leader can wait up to 10 s for a follower, and the run allows 8 s")
 def test_a_small_producer_does_not_wait_long_behind_the_large_batches_of_a_follower_that_catches_up():
     assert overload.run_seed(37).failure is None
 

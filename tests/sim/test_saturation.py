@@ -154,6 +154,24 @@ def test_a_large_batch_of_a_backlog_is_not_starved_by_the_partitions_in_sync(sim
     producer.cancel()
 
 
+def test_a_small_write_does_not_wait_for_the_backlogs_of_other_partitions_in_sync(sim, follower):
+    leader = sim.others(follower)[0]
+    replicas = [leader.id, follower.id]  # of two replicas, the slow follower cannot leave the in-sync set
+    sim.wait(sim.client.create_topic("small", replicas=[replicas]))
+    sim.wait(sim.client.create_topic("bulk", 30, replicas=[replicas] * 30))
+    sim.wait(sim.client.produce("small", 0, b"first"))
+    for index in range(30):
+        sim.wait(sim.client.produce("bulk", index, b"first"))
+    follower.limit_disk(RATE)
+    for index in range(30):
+        sim.wait(sim.client.produce("bulk", index, bytes(190_000), acks=1))
+
+    sim.wait(sim.client.produce("small", 0, b"second"))
+
+    copied = [each for each in follower.node.partitions if each.tp.topic == "bulk" and each.log.end == 2]
+    assert len(copied) < 15
+
+
 def test_a_follower_with_an_empty_disk_slows_nobody(sim, flood, follower):
     follower.kill()
     follower.wipe()

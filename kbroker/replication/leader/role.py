@@ -76,9 +76,17 @@ class Feed:
 
     @property
     def lag_bytes(self) -> int:
-        """The bytes that the follower has not flushed, estimated by the log's average for an offset."""
+        """An estimate of the bytes that the follower has not flushed."""
+        return self._bytes_from(self.position.flushed)
+
+    def unsent_bytes(self) -> int:
+        """Estimate the bytes that the follower has not been sent."""
+        return self._bytes_from(self.next_offset)
+
+    def _bytes_from(self, offset: int) -> int:
+        """Estimate the bytes from `offset` to the end of the log, by the log's average for an offset."""
         log = self.leading.partition.log
-        offsets = log.end - max(self.position.flushed, log.start)
+        offsets = log.end - max(offset, log.start)
         return offsets * log.size // (log.end - log.start) if offsets > 0 else 0
 
     @property

@@ -55,8 +55,11 @@ from kbroker.turn import Settler
 
 logger = logs.get_logger("replication")
 
-# Bytes of batches in one answer, beyond the first batch. A small write waits behind two such answers at most.
+# Bytes of batches in one answer, beyond the first batch.
 ANSWER_BYTES_MAX: Final = 2_000_000
+# A full answer grows by up to this share for the partitions that have the least to send. A small write then waits only
+# for the answers in flight, and not for a turn of every partition that has a backlog.
+SMALL_WRITES_SHARE: Final = 0.25
 # A new high watermark goes with its partition's next records. After a whole round of this length it goes with those of any
 # partition, and after a round without an answer it goes alone. So it waits for three rounds at most.
 WATERMARK_SECONDS: Final = 0.05
@@ -355,6 +358,8 @@ class FollowerSession(Session, Settler):
                 self._add_old_watermarks()
             answer = _Answer([])
             self._fill_in_order(answer)
+            if self._ready:
+                self._add_small_writes(answer)
             if answer.record_bytes:
                 self._in_flight += 1
                 self._counters.sent(answer.record_bytes)
@@ -374,6 +379,14 @@ class FollowerSession(Session, Settler):
             if not self._fill(answer, self._behind) and answer.record_bytes == size:
                 self._answers_before_behind = 0  # their next batch fits only at the beginning
 
+    def _add_small_writes(self, answer: _Answer) -> None:
+        """Extend a full answer by the partitions that commits wait for and that have the least to send."""
+        answer.room = int(SMALL_WRITES_SHARE * ANSWER_BYTES_MAX)
+        for feed in sorted(islice(self._ready, ENTRIES_MAX - answer.parts), key=Feed.unsent_bytes):
+            if feed.unsent_bytes() >= answer.room:
+                return
+            self._add(feed, answer)
+
     def _fill(self, answer: _Answer, feeds: dict[Feed, None]) -> bool:
         """Add the first of these partitions to an answer. Tell whether it has room left."""
         for feed in list(islice(feeds, ENTRIES_MAX - answer.parts)):
@@ -384,7 +397,7 @@ class FollowerSession(Session, Settler):
     def _add(self, feed: Feed, answer: _Answer) -> bool:
         """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
         partition = feed.leading.partition
-        log, room = partition.log, ANSWER_BYTES_MAX - answer.record_bytes
+        log, room = partition.log, answer.room
         is_throttled = not feed.is_counted  # members never are: producers wait for them
         if is_throttled:
             allowed = self._throttles.allowance(feed)
@@ -422,7 +435,7 @@ class FollowerSession(Session, Settler):
             answer.add(
                 pack_part(feed.number, kind, epoch, offset, partition.high_watermark, start, size), region
             )
-        return answer.record_bytes < ANSWER_BYTES_MAX
+        return answer.room > 0
 
     def _hold(self, feed: Feed) -> bool:
         self._unqueue(feed)
@@ -460,12 +473,13 @@ def _first_of(entries: deque[bytes]) -> list[bytes]:
 class _Answer:
     """One frame to a follower, while it is put together."""
 
-    __slots__ = ("_invitations", "_pieces", "parts", "record_bytes")
+    __slots__ = ("_invitations", "_pieces", "parts", "record_bytes", "room")
 
     def __init__(self, invitations: list[bytes]) -> None:
         self._invitations = len(invitations)
         self._pieces: list[Any] = [b"", *invitations]
         self.parts = self.record_bytes = 0
+        self.room: int = ANSWER_BYTES_MAX  # for further batches
 
     def add(self, part: bytes, region: Region | None) -> None:
         """Add a PART and its batches. Those in memory and small regions are taken now, so that one call sends all of them.
@@ -476,6 +490,7 @@ class _Answer:
         self._pieces.append(part)
         if region is not None:
             self.record_bytes += region.size
+            self.room -= region.size
             if (batches := region.large_batches(GATHER_PIECES_MAX)) is not None:
                 self._pieces += batches
             else:
