@@ -23,7 +23,7 @@ from bench.common import Bench, franz_program, put_delays
 from bench.franz_load import Target, Usage
 from bench.keyed_rows import Setup
 from bench.limits import limited
-from bench.service_rows import REQUESTS, ROUND_S, ServiceRow
+from bench.service_rows import REQUESTS, ROUND_S, SERVICE_ROWS, ServiceRow
 
 PROGRAM = "services"
 PREFIX = "service-"  # of topics and groups
@@ -62,9 +62,10 @@ def round_s(bench: Bench) -> float:
 
 def _warm_up(name: str, setup: Setup) -> dict[ServiceRow, int]:
     """Return the warm-up loads, with their lengths in rounds. Kafka's JIT compiler has to see each kind of request."""
-    if name in KAFKAS:
-        return {ServiceRow(setup, 1_000, sessions=False): 4, ServiceRow(setup, 1_000, commits=True): 12}
-    return {ServiceRow(setup, 1_000, commits=True): 1}
+    busiest, sessionless = ServiceRow(setup, 1_000, commits=True), ServiceRow(setup, 1_000, sessions=False)
+    if name not in KAFKAS:
+        return {busiest: 1}
+    return {sessionless: 4, busiest: 12} if sessionless in SERVICE_ROWS else {busiest: 12}
 
 
 def _measure(bench: Bench, names: list[str], setup: Setup) -> None:

@@ -155,7 +155,7 @@ STEPS = (
     ),
     Step((_replicated("deployed", "10k", 70), _replicated("deployed", "full", 12)), 5),
     _services(ONE, 190),
-    _services(SECURED, 180),
+    _services(SECURED, 205),
     _services(THREE, 30),
     Step((Load("distance", DEFAULTS, 35, once=True),), 88),
     Step((Load("failover", ALONE, 35, once=True),)),
