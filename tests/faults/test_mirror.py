@@ -622,19 +622,23 @@ def test_the_run_finds_a_mirror_that_lacks_a_safeguard(new_cluster, tmp_path, ev
     assert event in [each.name for each in failure.traceback]
 
 
+def report_without_comparing(name, facts, extents):
+    return reports.TopicReport(name, facts.verdict.state, 0, "")
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("module", "name", "verdict", "found"),
+    ("module", "name", "judge", "found"),
     [
-        (reports, "_after_promotion", (0, ""), "other records"),
-        (group_facts, "_in_promoted", [group_facts.Position.EQUAL], "other offsets"),
+        (reports, "_after_promotion", report_without_comparing, "other records"),
+        (group_facts, "_in_promoted", lambda *_: [group_facts.Position.EQUAL], "other offsets"),
     ],
     ids=["records", "offsets"],
 )
 def test_the_run_finds_a_promotion_that_does_not_compare(
-    new_cluster, tmp_path, monkeypatch, module, name, verdict, found
+    new_cluster, tmp_path, monkeypatch, module, name, judge, found
 ):
-    monkeypatch.setattr(module, name, lambda *_: verdict)
+    monkeypatch.setattr(module, name, judge)
 
     def search():
         for seed in range(5):  # a refused topic hides the groups, so the order of the steps matters
