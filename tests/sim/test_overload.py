@@ -63,6 +63,12 @@ def test_a_small_producer_does_not_wait_long_behind_the_large_batches_of_a_follo
     assert overload.run_seed(37).failure is None
 
 
+def test_a_follower_whose_flushes_take_about_as_long_as_the_leaders_stays_in_sync():
+    outcome = overload.run_seed(105)
+
+    assert (None, 0) == (outcome.failure, outcome.counts["slow followers taken out"])
+
+
 def test_without_the_admission_overload_is_taken_for_a_failure():
     with patch.object(Admission, "is_full", property(lambda _: False, lambda _, value: None)):
         assert any("taken for a failure" in overload.run_seed(seed).failure for seed in (1, 0, 2))

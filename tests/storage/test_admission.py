@@ -47,6 +47,19 @@ class Disk:
         self.turn.run()
 
 
+def test_a_long_flush_is_remembered_for_a_few_seconds():
+    disk = Disk()
+    disk.send("producer", MIB, again=True)
+    disk.flush(disk.admission.backlog_bytes / 0.6)
+
+    disk.flush(disk.admission.backlog_bytes / 0.01)
+    assert 0.5 < disk.admission.flush_seconds < 0.6
+
+    for _ in range(500):
+        disk.flush(disk.admission.backlog_bytes / 0.01)
+    assert pytest.approx(0.01) == disk.admission.flush_seconds
+
+
 @pytest.mark.parametrize(("mib_per_second", "limit_mib"), [(1, 2), (20, 10), (1000, 64)])
 def test_the_limit_follows_the_speed_of_the_disk(mib_per_second, limit_mib):
     disk = Disk()

@@ -176,24 +176,32 @@ class Reviews:
         """Return the facts for one step. `quiet`: the reviews since each follower's last progress."""
         context = self._context
         slow_reviews = _reviews_in(context.settings.kbroker_replica_slow_ms)
-        # A saturated disk reports about every half second. Where one replica's is saturated, the others' may be.
-        # A follower's request earns that follower no extra time, or every commit would wait behind its backlog.
-        is_saturated = context.replicas.directory.admission.is_saturated
-        asking = self._slowdown.saturated_followers
-        busy = [
-            broker
-            for broker, reviews in quiet.items()
-            if is_saturated or reviews <= slow_reviews or (asking and broker not in asking)
-        ]
         return Review(
             context.clock.monotonic(),
             context.state.unfenced,
             {each.broker: each.broker_epoch for each in self._registered_sessions()},
             self._barred,
             slow_reviews=slow_reviews,
-            busy=busy,
+            busy=self._busy_followers(quiet, slow_reviews),
             lag_reviews=_reviews_in(context.settings.replica_lag_time_max_ms),
         )
+
+    def _busy_followers(self, quiet: Mapping[int, int], slow_reviews: int) -> list[int]:
+        """Return the followers that get more time, because they are under load or have just made progress."""
+        admission = self._context.replicas.directory.admission
+        # A saturated disk reports about every half second. Where one replica's is saturated, the others' may be.
+        if admission.is_saturated:
+            return list(quiet)
+        asking = self._slowdown.saturated_followers
+        # A follower with a disk like the leader's reports after the flush under way, and after the next one.
+        flush_reviews = int(2 * admission.flush_seconds / REVIEW_SECONDS)
+        return [
+            broker
+            for broker, reviews in quiet.items()
+            if reviews <= slow_reviews
+            # A follower that is catching up gets no extra time, or every commit would wait behind its backlog.
+            or (broker not in asking and (asking or reviews <= slow_reviews + flush_reviews))
+        ]
 
     def _review_open(self, leading: Leading, facts: Review, leaving: Counter[int]) -> None:
         partition, in_sync = leading.partition, leading.in_sync

@@ -83,6 +83,7 @@ class Admission(Settler):
         "_waited_until",
         "backlog_bytes",
         "flush_ended_at",
+        "flush_seconds",
         "is_contended",
         "is_full",
         "leaders",
@@ -118,6 +119,7 @@ class Admission(Settler):
         # the measurement
         self._busy_since = 0.0
         self.flush_ended_at = 0.0  # of the last flush that has synced records
+        self.flush_seconds = 0.0  # of the longest recent flush; older ones count less
         self._synced_bytes = 0  # since `_busy_since`
         self._measured_bytes = self._busy_seconds = 0.0  # older ones count less
 
@@ -167,8 +169,10 @@ class Admission(Settler):
         """Measure the disk, after the logs of a flush have removed their bytes."""
         if not self._synced_bytes:
             return
-        now = self.flush_ended_at = self._monotonic()
+        now = self._monotonic()
         seconds, self._busy_since = now - self._busy_since, now
+        aged = self.flush_seconds * exp(min(0.0, self.flush_ended_at - now) / MEASURED_SECONDS)
+        self.flush_seconds, self.flush_ended_at = max(seconds, aged), now
         kept = exp(-seconds / MEASURED_SECONDS)
         self._measured_bytes = kept * self._measured_bytes + self._synced_bytes
         self._busy_seconds = kept * self._busy_seconds + seconds
