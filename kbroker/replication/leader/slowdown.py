@@ -7,7 +7,8 @@ for `ASKED_SECONDS`.
 
 A follower asks all its leaders at the same time, so their baselines add up to what it has to copy. But one producer
 usually writes to all of them, and the lowest limit would set its pace. So a leader also lets its producers have what the
-other leaders leave of their share.
+other leaders leave of their share. If the other leaders exceed their part of the baseline, for example because a leadership
+has moved, this leader's part shrinks by as much. Otherwise the limits of all leaders could add up to a whole disk.
 
 The limit has a *floor*: `RATE_SHARE` of the part of a saturated disk that producers always keep. Without it, a leader with
 few producers would have no room for one more. An idle leader does not know what a disk can write, so the follower tells
@@ -97,7 +98,8 @@ class Slowdown:
             self._baseline = produced, copied
             logger.info("producers are slowed, so that a follower catches up", followers=self.followers)
         if self._baseline is not None:
-            own, total = self._baseline[0], sum(self._baseline)
+            total = sum(self._baseline)
+            own = min(self._baseline[0], total - copied)
             admission.limit_producers(max(RATE_SHARE * own, RATE_SHARE * total - copied, self._floor(total)))
 
     def _is_needed(self, now: float) -> bool:
