@@ -49,7 +49,7 @@ class Run:
         self.above_at = dict.fromkeys(range(len(sim.brokers)), -inf)
         self.holders: dict[_Key, dict[int, float]] = defaultdict(dict)  # when each last had a replica
         self.disturbed_at = 0.0  # a disk has lost a replica, or its broker
-        self.deleted_at = -inf
+        self.deleted_at: dict[_Key, float] = {}  # the last deletion of each partition
         self.segment_percent = 0.0  # of the largest so far
 
     def play(self) -> None:
@@ -165,13 +165,21 @@ class Run:
     async def _watch(self) -> None:
         while not self.is_over:
             self._look()
-            fullest = max(self._percent(each) for each in self.sim.brokers)
-            if self.disturbed_at + 5 < self.deleted_at and self.sim.now < self.deleted_at + 1:
-                require(
-                    fullest > self.share - SLACK_PERCENT - self.segment_percent,
-                    f"too much deleted: {fullest:.0f} % are used",
-                )
+            for tp, deleted_at in self.deleted_at.items():
+                if self.disturbed_at + 5 < deleted_at and self.sim.now < deleted_at + 1:
+                    self._check_still_full(tp)
             await asyncio.sleep(0.1)
+
+    def _check_still_full(self, tp: _Key) -> None:
+        """Check that one of the disks for which a partition has just lost records is still near its share."""
+        fullest = max(self._percent(self.sim[id]) for id in self._recent_holders(tp))
+        require(
+            fullest > self.share - SLACK_PERCENT - self.segment_percent,
+            f"too much deleted: the fullest disk with {tp} uses {fullest:.0f} %",
+        )
+
+    def _recent_holders(self, tp: _Key) -> list[int]:
+        return [id for id, at in self.holders[tp].items() if self.sim.now - at < 3]
 
     def _look(self) -> None:
         now = self.sim.now
@@ -205,9 +213,9 @@ class Run:
         require(not is_open, f"record of an open transaction deleted: {what}")
         is_saved = not self.has_backup or start <= self.saved[partition.topic_id, tp.partition]
         require(is_saved, f"record deleted before its backup: {what}")
-        holders = [id for id, at in self.holders[tp].items() if now - at < 3]
+        holders = self._recent_holders(tp)
         require(any(now - self.above_at[id] < 3 for id in holders), f"deleted below the share: {what}")
-        self.starts[tp], self.deleted_at = start, now
+        self.starts[tp], self.deleted_at[tp] = start, now
         self.counts["deletions"] += 1
 
     def _verify(self) -> None:
