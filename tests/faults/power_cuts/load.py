@@ -85,10 +85,6 @@ class Load:
         for partition in range(self._partitions[topic]):
             self._send(topic, size, partition=partition)
 
-    def send_one(self, topic: str, size: int) -> None:
-        """Send one record to a random partition, without waiting for the answer."""
-        self._send(topic, size, partition=self._chance.randrange(self._partitions[topic]))
-
     def write(self) -> None:
         """Write until something of each kind is acknowledged, and return while further writes are under way.
 

@@ -125,12 +125,8 @@ class Sequences:
     def _pause_in_retirement(self) -> None:
         cluster, seen = self.machines.cluster, Counter[tuple[int, int]]()
         deadline = time.monotonic() + RETIREMENT_SECONDS_MAX
-        current: set[tuple[int, int]] = set()
         while time.monotonic() < deadline:
-            if current:  # on a busy machine, a write to every partition takes most of a retirement
-                self.load.send_one(KEYED, MIDDLE_BYTES // 5)
-            else:
-                self.load.send_to_each_partition(KEYED, MIDDLE_BYTES // 5)
+            self.load.send_to_each_partition(KEYED, MIDDLE_BYTES // 5)
             self.load.flush()
             time.sleep(self._chance.uniform(0, 0.02))
             cluster.pause()
