@@ -14,6 +14,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.faults.power_cuts.held_retirements import HeldRetirements
 from tests.faults.power_cuts.sequences import (
     CUT,
     FAILED_WRITE,
@@ -91,11 +92,12 @@ def test_power_cuts_lose_nothing_that_was_acknowledged(
 def test_power_cuts_in_paced_retirements_lose_nothing(
     tmp_path, record_property, file_system, brokers, cuts, seed
 ):
-    with ExitStack() as stack:
+    retirements = HeldRetirements(tmp_path, seed)
+    with retirements.installed(), ExitStack() as stack:
         history = Sequences(stack, tmp_path, file_system, brokers, seed, PACED)
         stack.callback(record, record_property, history, file_system, brokers)
         for _ in cuts:
-            found = history.play_in_retirement()
+            found = history.play_in_retirement(retirements)
             assert not found, summary_of(found)
 
 

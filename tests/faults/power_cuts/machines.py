@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from kbroker.testing import Cluster, ExternalBroker
-from tests.faults.power_cuts.tails import has_unwritten_tail, paced_retirement
+from tests.faults.power_cuts.tails import has_unwritten_tail, is_retiring
 from tests.support.mounts import run
 from tests.support.small_disk import SmallDisk, mounted
 
@@ -61,11 +61,9 @@ class Machines:
         """Tell whether a broker has batches only in its journal and in its memory."""
         return any(has_unwritten_tail(disk.path / "data") for disk in self.disks)
 
-    def paced_retirements(self) -> set[tuple[int, int]]:
-        """Return the brokers that retire a journal file and need not hurry, each with the file's first group."""
-        size = self.cluster.config["kbroker.journal.bytes"]
-        firsts = [paced_retirement(disk.path / "data", size) for disk in self.disks]
-        return {(node_id, first) for node_id, first in enumerate(firsts) if first is not None}
+    def are_retiring(self) -> bool:
+        """Tell whether a broker is in the middle of retiring a journal file."""
+        return any(is_retiring(disk.path / "data") for disk in self.disks)
 
     def kill_on_full_disks(self, meanwhile: Callable[[], None]) -> None:
         """Fill all disks below the brokers, and kill these before their tails are due. The disks have room again then."""

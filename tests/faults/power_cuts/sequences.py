@@ -8,6 +8,7 @@ from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
 
+from tests.faults.power_cuts.held_retirements import HeldRetirements
 from tests.faults.power_cuts.load import KEYED, LARGE, MIDDLE_BYTES, TRANSACTIONS, Load
 from tests.faults.power_cuts.machines import Machines
 
@@ -30,7 +31,7 @@ WRITES_FOR_TAILS_MAX = 10
 
 # With these options a paced retirement of about 0.2 s follows each checkpoint. Only a full file is retired at full speed.
 PACED = {"kbroker.journal.bytes": 16 << 20, "log.flush.offset.checkpoint.interval.ms": 500}
-# A retirement counts as paced once it has outlasted so many acknowledged writes, one after the other.
+# So many writes are acknowledged while a retirement is held, before the cut.
 WRITES_IN_RETIREMENT = 2
 RETIREMENT_SECONDS_MAX = 120
 
@@ -112,30 +113,28 @@ class Sequences:
             self.load.send_burst()
         time.sleep(self._chance.uniform(0, self._chance.choice((0.01, 0.3))))
 
-    def play_in_retirement(self) -> list[str]:
+    def play_in_retirement(self, retirements: HeldRetirements) -> list[str]:
         """Cut the power in the middle of a paced retirement, after a whole one. Return the broken promises."""
         self.load.write()
-        self._pause_in_retirement()
-        self.with_tails += self.machines.have_unwritten_tails()
-        self.machines.cut_power()
+        with retirements.wanted():
+            deadline = time.monotonic() + RETIREMENT_SECONDS_MAX
+            while not retirements.is_any_held:
+                assert time.monotonic() < deadline, "no retirement was paced"
+                self._write_to_each_partition()
+            for _ in range(WRITES_IN_RETIREMENT):
+                self._write_to_each_partition()
+            self.machines.cluster.pause()
+            assert self.machines.are_retiring(), "the held retirement has made its entries void"
+            self.with_tails += self.machines.have_unwritten_tails()
+            self.machines.cut_power()
         self.cuts[PACED_STEPS] += 1
         self.start()
         return self.load.violations()
 
-    def _pause_in_retirement(self) -> None:
-        cluster, seen = self.machines.cluster, Counter[tuple[int, int]]()
-        deadline = time.monotonic() + RETIREMENT_SECONDS_MAX
-        while time.monotonic() < deadline:
-            self.load.send_to_each_partition(KEYED, MIDDLE_BYTES // 5)
-            self.load.flush()
-            time.sleep(self._chance.uniform(0, 0.02))
-            cluster.pause()
-            current = self.machines.paced_retirements()
-            if seen.keys() - current and any(seen[each] >= WRITES_IN_RETIREMENT for each in current):
-                return
-            seen.update(current)
-            cluster.resume()
-        raise AssertionError(f"no retirement was paced; the writes during each: {seen}")
+    def _write_to_each_partition(self) -> None:
+        self.load.send_to_each_partition(KEYED, MIDDLE_BYTES // 5)
+        self.load.flush()
+        time.sleep(self._chance.uniform(0, 0.02))
 
     def start(self, *, fsync: bool = True) -> None:
         self.load.disconnect()

@@ -41,13 +41,9 @@ def has_unwritten_tail(data: Path) -> bool:
     return False
 
 
-def paced_retirement(data: Path, journal_bytes: int) -> int | None:
-    """Return the first group of a journal file that is being retired while the other takes groups, and both have room."""
-    by_file = [groups for groups in _live_groups(data) if groups]
-    groups = [group for each in by_file for group in each]
-    if len(by_file) < len(format.FILES) or max(each.position for each in groups) > journal_bytes // 4:
-        return None
-    return min(each.sequence for each in groups)
+def is_retiring(data: Path) -> bool:
+    """Tell whether one journal file is being retired while the other takes groups."""
+    return sum(map(bool, _live_groups(data))) == len(format.FILES)
 
 
 def _live_groups(data: Path) -> list[list[format.Group]]:
