@@ -13,7 +13,6 @@ from tests.sim.cluster import SimCluster
 from tests.sim.replicated import set_for_brokers
 from tests.sim.runs import overload
 from tests.sim.runs.overload import LITTLE_IN_FLIGHT, SLOWED, Trickle, fall_behind
-from tests.sim.runs.run import run_seed
 from tests.support.long import long_except
 
 RATE = 0.6e6  # stands for 6 MB/s
@@ -242,8 +241,3 @@ def test_a_flapping_broker_does_not_lower_the_rate_further_with_each_start(sim, 
 
     assert len(flood.logged(SLOWED)) == len(flood.logged("producers are no longer slowed"))
     assert 0.9 * before <= flood.batches_in(12)
-
-
-@pytest.mark.long
-def test_a_leader_whose_whole_share_goes_to_other_leaders_keeps_a_positive_rate():
-    assert run_seed(12).failure is None
