@@ -1,32 +1,38 @@
 """`PartitionLookup`: finds the partition that a Produce or Fetch request names.
 
 `Replicas` owns the partitions, but it is not compiled, and a call into it takes a noticeable part of a small request's
-time. This class is compiled. It takes a partition that this broker leads directly from the table of `Replicas`, and
-leaves all other cases to `Replicas.hosted`.
+time. This class is compiled. It takes a partition that this broker leads directly from the tables of `Replicas`, and
+leaves all other cases to `Replicas.hosted`, because a change may have postponed work for those partitions.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from kbroker.replication.partition import Partition
 
-if TYPE_CHECKING:
-    from kbroker.replication.replicas import Replicas
-
 
 class PartitionLookup:
-    """Looks partitions up either by topic name or by topic id."""
+    """Reads the tables of the open partitions, which `Replicas` keeps up to date."""
 
-    __slots__ = ("_open", "_replicas")
+    __slots__ = ("_by_id", "_by_name", "_find")
 
-    def __init__(self, replicas: Replicas, *, by_id: bool) -> None:
-        self._replicas = replicas
-        self._open: dict[tuple[str | bytes, int], Partition] = replicas.open_partitions(by_id=by_id)
+    def __init__(
+        self,
+        by_name: dict[tuple[str, int], Partition],
+        by_id: dict[tuple[bytes, int], Partition],
+        find: Callable[[str | bytes, int], Partition],
+    ) -> None:
+        self._by_name = by_name
+        self._by_id = by_id
+        self._find = find
 
     def hosted(self, topic: str | bytes, index: int) -> Partition:
-        """Return a partition, or raise KafkaError, as `Replicas.hosted` does."""
-        partition = self._open.get((topic, index))
+        """Return a partition by its topic's name or id, or raise KafkaError, as `Replicas.hosted` does."""
+        if isinstance(topic, bytes):
+            partition = self._by_id.get((topic, index))
+        else:
+            partition = self._by_name.get((topic, index))
         if partition is not None and partition.is_leader and partition.gone is None:
             return partition
-        return self._replicas.hosted(topic, index)
+        return self._find(topic, index)

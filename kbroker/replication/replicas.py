@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum, auto
 from functools import partial
 from operator import countOf
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from kbroker.cluster.state import Change, ClusterState, PartitionState, Topic
 from kbroker.config import Settings, TopicConfig
@@ -23,6 +23,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId, TopicPartition
 from kbroker.observe import logs
 from kbroker.observe.meters import TopicTraffic
+from kbroker.replication.lookup import PartitionLookup
 from kbroker.replication.partition import Partition
 from kbroker.replication.refused_batches import RefusedBatches
 from kbroker.replication.roles import RESIGNED
@@ -120,6 +121,7 @@ class Replicas:
         self._clock = clock
         self._by_name: dict[tuple[str, int], Partition] = {}
         self._by_id: dict[tuple[bytes, int], Partition] = {}
+        self.lookup = PartitionLookup(self._by_name, self._by_id, self.hosted)
         self._logged_as_broken: set[TopicPartition] = set()  # told that they cannot be opened
         self._due: dict[Partition, _Due] = {}  # put off by a large change
         self._restarted: list[Partition] = []  # by rule T5; the replicator is not told yet
@@ -182,13 +184,6 @@ class Replicas:
         if found is not None:
             return found
         return self._open(self._state.topics_by_wire_id.get(topic_id), partition)
-
-    def open_partitions(self, *, by_id: bool) -> dict[Any, Partition]:
-        """Return the table of the open partitions by topic name or id, and index. It stays current, and is only read.
-
-        A change may have put off work for a partition: only one that `is_leader` may be used without `get`.
-        """
-        return self._by_id if by_id else self._by_name
 
     def if_open(self, topic: str, partition: int) -> Partition | None:
         """Return a partition without opening it; None if it has no data and was not used since the start."""

@@ -38,7 +38,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError, NotLoaded
 from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset
-from kbroker.replication.lookup import PartitionLookup
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
@@ -208,7 +207,7 @@ class SessionPartition(Watcher):
             if partition is None or partition.gone is not None:
                 self.unwatch()
                 self.partition = None
-                partition = self.partition = self.session.hosted(partitions, self.topic, self.index)
+                partition = self.partition = partitions.lookup.hosted(self.topic, self.index)
             log = partition.log
             rack = self.session.rack
             or_follower = not partition.is_leader and self._may_read_follower(partition, partitions)
@@ -358,7 +357,6 @@ class FetchSession:
     """The partitions that one consumer reads, in the order in which it named them."""
 
     __slots__ = (
-        "_lookup",
         "access",
         "decided_only",
         "entries",
@@ -391,13 +389,6 @@ class FetchSession:
         # read in an incremental request, without records, but with another watermark or start than the last response
         self.unsent_changes: dict[SessionPartition, None] = {}
         self.on_ready: WaitingRequest | None = None  # the request that waits for a ready partition
-        self._lookup: PartitionLookup | None = None
-
-    def hosted(self, partitions: Replicas, topic: TopicKey, index: int) -> Partition:
-        """Return a partition. A client without a session needs this lookup for every partition of every request."""
-        if self._lookup is None:
-            self._lookup = PartitionLookup(partitions, by_id=isinstance(topic, bytes))
-        return self._lookup.hosted(topic, index)
 
     def belongs_to(self, access: Access | None) -> bool:
         """Tell whether a client may use or end the session: only the principal that opened it may."""

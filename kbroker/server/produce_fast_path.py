@@ -89,7 +89,7 @@ class FastPath(Encoder):
         self._response_end = bytes(6 if self.flexible else 4)
         # whole responses for one batch, by the size of its `heading`
         self._pack_single: dict[int, Callable[..., bytes]] = {}
-        self.context = ProduceContext(services, version, self)
+        self.context = ProduceContext(services, self)
 
     def read(self, call: Call, body: memoryview) -> Produce | None:
         """Return the request in `body`. None: it is unusual or malformed, and must be decoded."""

@@ -78,7 +78,7 @@ def handle_produce(
     v3 record batch v2 · v8 per-record errors (KIP-467) · v9 flexible · v10 the leader in errors (KIP-951) · v11
     TRANSACTION_ABORTABLE · v12 adds its partitions to the transaction (KIP-890) · v13 topic ids (KIP-516)
     """
-    context = ProduceContext(services, call.version)
+    context = ProduceContext(services)
     produce = Produce(context, call, request.acks, request.timeout_ms, [], request.transactional_id)
     listing = _list_batches(request, produce, call.version)
     if is_large(sum(1 + len(topic.partition_data) for topic in request.topic_data)):
@@ -168,10 +168,10 @@ class ProduceContext:
         "wall_ms",
     )
 
-    def __init__(self, services: Services, version: int, encoder: Encoder | None = None) -> None:
+    def __init__(self, services: Services, encoder: Encoder | None = None) -> None:
         self.services = services
         self.encoder = encoder
-        self.partitions = PartitionLookup(services.partitions, by_id=version >= FIRST_WITH_TOPIC_IDS)
+        self.partitions: PartitionLookup = services.partitions.lookup
         self.admission: Admission = services.directory.admission
         self.quotas = services.quotas
         self.turn = services.turn
