@@ -192,16 +192,16 @@ class Reviews:
         # A saturated disk reports about every half second. Where one replica's is saturated, the others' may be.
         if admission.is_saturated:
             return list(quiet)
-        asking = self._slowdown.saturated_followers
+        catching_up = self._slowdown.saturated_followers
         # A follower with a disk like the leader's reports after the flush under way, and after the next one.
         flush_reviews = int(2 * admission.flush_seconds / REVIEW_SECONDS)
-        return [
-            broker
-            for broker, reviews in quiet.items()
-            if reviews <= slow_reviews
-            # A follower that is catching up gets no extra time, or every commit would wait behind its backlog.
-            or (broker not in asking and (asking or reviews <= slow_reviews + flush_reviews))
-        ]
+
+        def is_busy(broker: int, reviews: int) -> bool:
+            if broker in catching_up:  # with extra time, every commit would wait behind its backlog
+                return reviews <= slow_reviews
+            return bool(catching_up) or reviews <= slow_reviews + flush_reviews
+
+        return [broker for broker, reviews in quiet.items() if is_busy(broker, reviews)]
 
     def _review_open(self, leading: Leading, facts: Review, leaving: Counter[int]) -> None:
         partition, in_sync = leading.partition, leading.in_sync
