@@ -173,14 +173,14 @@ def test_watermarks_need_no_frames_of_their_own_while_another_partition_gets_rec
     sim.wait(sim.client.produce("t", 1, b"opens"))
     write(sim, b"opens")
     sim.run(1)
-    sizes, frame = [], session._Answer.frame
+    sizes, frame = [], session.Answer.frame
 
     def noted(answer):
         if answer.parts:
             sizes.append(answer.record_bytes)
         return frame(answer)
 
-    monkeypatch.setattr(session._Answer, "frame", noted)
+    monkeypatch.setattr(session.Answer, "frame", noted)
 
     write(sim, b"rare")
     for _ in range(10):

@@ -8,35 +8,30 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 from kbroker.cooperative import Work
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.net.connection import Connection
-from kbroker.net.regions import REGION_MAP_MIN
-from kbroker.net.send_limits import GATHER_PIECES_MAX
 from kbroker.observe import logs
 from kbroker.replication import throttle
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.frames import (
-    ANSWER,
     ANSWERS_IN_FLIGHT_MAX,
     ENTRIES_MAX,
     FETCH,
     FORGET,
     INVITATION,
     LAG,
-    PART_BYTES,
     PRODUCERS,
     PROGRESS_BYTES,
     RECORDS,
     REQUEST,
     RESTART,
-    SIZE,
-    VERSION,
     pack_part,
     unpack_progress,
 )
+from kbroker.replication.leader.answer import Answer
 from kbroker.replication.leader.divergence import (
     Fetch,
     check_grounds,
@@ -349,14 +344,14 @@ class FollowerSession(Session, Settler):
         responses = self.connection.responses
         while responses.open and (self._invitations or self._corrections or self._sign_of_life_due):
             self._sign_of_life_due = False
-            answer = _Answer(_first_of(self._invitations))
+            answer = Answer(_first_of(self._invitations), ANSWER_BYTES_MAX)
             for part in _first_of(self._corrections):
                 answer.add_correction(part)
             responses.put_pieces(answer.frame())
         while (self._ready or self._behind) and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
             if self._is_round_quiet:
                 self._add_old_watermarks()
-            answer = _Answer([])
+            answer = Answer([], ANSWER_BYTES_MAX)
             self._fill_in_order(answer)
             if self._ready:
                 self._add_small_writes(answer)
@@ -366,7 +361,7 @@ class FollowerSession(Session, Settler):
             if answer.parts:
                 responses.put_pieces(answer.frame())
 
-    def _fill_in_order(self, answer: _Answer) -> None:
+    def _fill_in_order(self, answer: Answer) -> None:
         """Add the partitions that commits wait for, and give the room that is left to those that catch up."""
         if self._answers_before_behind <= 0:
             self._answers_before_behind = MEMBERS_ANSWERS_MAX
@@ -379,22 +374,22 @@ class FollowerSession(Session, Settler):
             if not self._fill(answer, self._behind) and answer.record_bytes == size:
                 self._answers_before_behind = 0  # their next batch fits only at the beginning
 
-    def _add_small_writes(self, answer: _Answer) -> None:
+    def _add_small_writes(self, answer: Answer) -> None:
         """Extend a full answer by the partitions that commits wait for and that have the least to send."""
-        answer.room = int(SMALL_WRITES_SHARE * ANSWER_BYTES_MAX)
+        answer.extend(int(SMALL_WRITES_SHARE * ANSWER_BYTES_MAX))
         for feed in sorted(islice(self._ready, ENTRIES_MAX - answer.parts), key=Feed.unsent_bytes):
             if feed.unsent_bytes() >= answer.room:
                 return
             self._add(feed, answer)
 
-    def _fill(self, answer: _Answer, feeds: dict[Feed, None]) -> bool:
+    def _fill(self, answer: Answer, feeds: dict[Feed, None]) -> bool:
         """Add the first of these partitions to an answer. Tell whether it has room left."""
         for feed in list(islice(feeds, ENTRIES_MAX - answer.parts)):
             if not self._add(feed, answer):
                 return False
         return answer.parts < ENTRIES_MAX
 
-    def _add(self, feed: Feed, answer: _Answer) -> bool:
+    def _add(self, feed: Feed, answer: Answer) -> bool:
         """Add what a follower lacks of one partition. False: it does not fit, and is the first of the next answer."""
         partition = feed.leading.partition
         log, room = partition.log, answer.room
@@ -443,7 +438,7 @@ class FollowerSession(Session, Settler):
         self._retry_later()
         return True
 
-    def _restart(self, feed: Feed, answer: _Answer) -> bool:
+    def _restart(self, feed: Feed, answer: Answer) -> bool:
         """End a fetch whose next records were deleted before they were sent."""
         first = first_batch_offset(feed.leading.partition.log)
         answer.add(pack_part(feed.number, RESTART, -1, first, 0, 0, 0), None)
@@ -468,53 +463,3 @@ def _within_one_epoch(leading: Leading, region: Region, offset: int) -> tuple[Re
 
 def _first_of(entries: deque[bytes]) -> list[bytes]:
     return [entries.popleft() for _ in range(min(len(entries), ENTRIES_MAX))]
-
-
-class _Answer:
-    """One frame to a follower, while it is put together."""
-
-    __slots__ = ("_invitations", "_pieces", "parts", "record_bytes", "room")
-
-    def __init__(self, invitations: list[bytes]) -> None:
-        self._invitations = len(invitations)
-        self._pieces: list[Any] = [b"", *invitations]
-        self.parts = self.record_bytes = 0
-        self.room: int = ANSWER_BYTES_MAX  # for further batches
-
-    def add(self, part: bytes, region: Region | None) -> None:
-        """Add a PART and its batches. Those in memory and small regions are taken now, so that one call sends all of them.
-
-        The connection reads the others when it sends them, and closes if their log was cut meanwhile (rule 22).
-        """
-        self.parts += 1
-        self._pieces.append(part)
-        if region is not None:
-            self.record_bytes += region.size
-            self.room -= region.size
-            if (batches := region.large_batches(GATHER_PIECES_MAX)) is not None:
-                self._pieces += batches
-            else:
-                data = _read_now(region)
-                self._pieces.append(region if data is None else data)
-
-    def add_correction(self, part: bytes) -> None:
-        """Add a PART that ends a fetch or tells the lag, with the bytes that follow it."""
-        self.add(part, None)
-        self.record_bytes += len(part) - PART_BYTES
-
-    def frame(self) -> list[Any]:
-        """Return the pieces of the frame."""
-        size = ANSWER.size + self._invitations * INVITATION.size + self.parts * PART_BYTES + self.record_bytes
-        self._pieces[0] = SIZE.pack(size) + ANSWER.pack(VERSION, self._invitations, self.parts)
-        return self._pieces
-
-
-def _read_now(region: Region) -> bytes | memoryview | None:
-    kept = region.file.from_memory(region.at, region.size)
-    if kept is not None or region.size >= REGION_MAP_MIN:
-        return kept
-    view = memoryview(bytearray(region.size))
-    try:
-        return view if region.file.read_into(view, region.at, wait=False) == region.size else None
-    except OSError:  # the connection has a thread read it, or reports the error
-        return None
