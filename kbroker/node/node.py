@@ -116,6 +116,7 @@ class Node:
             open_async=partial(disk.async_writer, net) if settings.kbroker_journal_async_io else None,
             producer_expiration_ms=lambda: settings.producer_id_expiration_ms,
             alone=settings.cluster is None,
+            is_backed_up=bool(settings.kbroker_bucket_url),
         )
         self.directory.health.when_failed(self._failed)
         self.quotas = Quotas(

@@ -90,6 +90,7 @@ class Standalone:
             node_id=services.node_id,
             is_new_directory=False,
         )
+        self._directory.folders.forget_lost((), opened.missing)
         changes.follow()
         changes.load_configs()
         await startup.open_partitions(services, opened.partitions)

@@ -97,6 +97,7 @@ class LogDirectory:
         open_async: OpenAsyncWriter | None = None,  # None: a thread writes the journal
         producer_expiration_ms: Callable[[], int] = lambda: PRODUCER_EXPIRATION_MS,
         alone: bool = True,  # False: of a broker in a cluster, which calls `join` and `begin_writing`
+        is_backed_up: bool = False,  # the broker has a bucket
     ) -> None:
         self.path = path
         self.disk = disk
@@ -117,7 +118,7 @@ class LogDirectory:
         self.journal, self.tails, self.flusher = self._build_flushing(journal_bytes, open_async)
         self.checkpoints, self._checkpointer = self._build_checkpoints(checksums=not alone)
         self.gaps = Gaps(path, disk, self.checkpoints, lists=not alone)
-        self.context = self._build_context(producer_expiration_ms, alone=alone)
+        self.context = self._build_context(producer_expiration_ms, alone=alone, is_backed_up=is_backed_up)
         self.folders = PartitionFolders(self.context)
         self._last_run = LastRun(
             path,
@@ -198,7 +199,9 @@ class LogDirectory:
             fsync=fsync,
         )
 
-    def _build_context(self, producer_expiration_ms: Callable[[], int], *, alone: bool) -> LogContext:
+    def _build_context(
+        self, producer_expiration_ms: Callable[[], int], *, alone: bool, is_backed_up: bool
+    ) -> LogContext:
         return LogContext(
             path=self.path,
             disk=self.disk,
@@ -223,7 +226,7 @@ class LogDirectory:
             gaps=self.gaps,
             producer_expiration_ms=producer_expiration_ms,
             alone=alone,
-            markers=None if alone else ReplicaMarkers(self.disk, self.path),
+            markers=ReplicaMarkers(self.disk, self.path) if is_backed_up or not alone else None,
         )
 
     @property

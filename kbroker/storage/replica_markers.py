@@ -1,8 +1,9 @@
-"""`ReplicaMarkers`: the partitions that have a folder in a log directory, as one empty file each. Kept in a cluster only.
+"""`ReplicaMarkers`: the partitions that have a folder in a log directory, as one empty file each.
 
 Folders are made on first use, and checkpoints name them up to a minute later. Without a marker, a replica whose folder was
-removed after a crash would pass for one that never had records, and could be elected. Flushes write the entries, so
-there are none with `kbroker.fsync.before.ack=false`.
+removed after a crash would pass for one that never had records. In a cluster it could be elected, and with a bucket it
+could reuse the offsets of a restore point (rule T32). A single broker without a bucket has no other copy to protect, so
+it keeps no markers. Flushes write the entries, so there are none with `kbroker.fsync.before.ack=false`.
 """
 
 from __future__ import annotations

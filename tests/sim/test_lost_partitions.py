@@ -123,6 +123,22 @@ def test_no_command_is_offered_for_a_point_that_is_swept():
 
 
 @pytest.mark.parametrize("size", [1, 3])
+def test_a_folder_that_is_removed_before_its_first_checkpoint_is_reported_once(size):
+    with backed_up(size, replicas=[[0], [0]]) as sim:
+        write(sim, b"lost")
+        saved(sim)
+        sim[0].kill()
+        sim[0].remove("t-0")
+        sim.start(sim[0])
+        assert [[b"lost"]] == list(advised(sim).values())
+
+        sim.wait(sim.client.ask(sim[0], AcceptLossRequest()))
+        restart(sim, sim[0])
+
+        assert [] == losses(sim)
+
+
+@pytest.mark.parametrize("size", [1, 3])
 def test_a_removed_folder_is_reported_until_its_loss_is_accepted(size):
     with backed_up(size, {"kbroker.bucket.url": ""}, replicas=[[0], [0]]) as sim:
         write(sim, b"lost")

@@ -212,6 +212,18 @@ def test_an_only_replica_that_a_recovery_has_lost_waits_for_nothing_and_names_th
         assert f"restore {URL} --topic t --point {point} " in loss.restore_command
 
 
+def test_a_single_broker_notices_a_folder_that_is_lost_before_its_first_checkpoint_and_seal():
+    with tiered(configs=ONE_SEGMENT) as sim:
+        write(sim, *numbered(11))
+        saved(sim)
+        sim[0].kill()
+        sim[0].remove("t-0")
+
+        restart(sim, URL)
+
+        assert 11 == next_offset(sim)
+
+
 def test_until_all_brokers_are_upgraded_no_partition_waits(monkeypatch):
     monkeypatch.setattr(features, "LEVEL", features.TIERING)
     with tiered() as sim:

@@ -30,7 +30,7 @@ class FlushContext:
     tails: Tails
     write_back: WriteBack
     write_threads: WriteThreads
-    markers: ReplicaMarkers | None  # of a broker in a cluster
+    markers: ReplicaMarkers | None  # None for a single broker without a bucket
     file_system: FileSystem | None = None  # with `fsync`, once the directory is open
 
     def open_file_system(self) -> None:
