@@ -213,7 +213,8 @@ def test_an_only_replica_that_a_recovery_has_lost_waits_for_nothing_and_names_th
 
 
 def test_a_single_broker_notices_a_folder_that_is_lost_before_its_first_checkpoint_and_seal():
-    with tiered(configs=ONE_SEGMENT) as sim:
+    """Tiering seed 250. The journal is off, because its entries would show that the partition had records."""
+    with tiered(options={"kbroker.journal.bytes": "0"}, configs=ONE_SEGMENT) as sim:
         write(sim, *numbered(11))
         saved(sim)
         sim[0].kill()
