@@ -266,9 +266,11 @@ def _request_example(result: Result) -> str:
         f"For example, your services write {rate} records per second to {brokers} brokers, one record per request. "
         f"Each topic is read by {groups} groups. There are {consumers} consumers in total, which commit after each poll.",
         _table(["request", "requests per second", "µs per request", "cores"], table, words=1),
-        f"The cluster uses about {cores:.2f} cores, or {cores / brokers:.2f} per broker. To leave headroom, reserve at "
-        f"least {cores / brokers / sizing.PLANNED_SHARE:.1f} cores for each broker. If the consumers commit every "
-        f"{sizing.AUTO_COMMIT_S} seconds instead, the cluster uses about {with_auto_commit:.2f} cores.",
+        f"The cluster uses about {cores:.2f} cores, or {cores / brokers:.2f} per broker. "
+        f"To leave {100 * (1 - sizing.PLANNED_SHARE):.0f} % of the CPU as headroom, "
+        f"reserve at least {cores / brokers / sizing.PLANNED_SHARE:.1f} cores for each broker. "
+        f"If the consumers commit every {sizing.AUTO_COMMIT_S} seconds instead, "
+        f"the cluster uses about {with_auto_commit:.2f} cores.",
     )
 
 
