@@ -289,8 +289,7 @@ def test_a_growth_that_lacks_a_broker_is_noted_and_the_next_upgrade_gives_all_to
         brokers.kill()
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("is_forced", [False, True])
+@pytest.mark.parametrize("is_forced", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_stuck_emptying_is_refused_with_its_obstacle_unless_the_upgrade_is_forced(load, capsys, is_forced):
     api = installed(4)
     slowly = {"kbroker.move.bytes.per.second": 1024, "kbroker.move.disk.percent.max": 100}
@@ -312,6 +311,8 @@ def test_a_stuck_emptying_is_refused_with_its_obstacle_unless_the_upgrade_is_for
             preflight.main()
             assert re.search(r"forceUpgrade overrides: broker 3 .*single-", capsys.readouterr().out)
         else:
-            with pytest.raises(preflight.Failure, match=r"broker 3 cannot be emptied: .*single-"):
+            with pytest.raises(
+                preflight.Failure, match=r"broker 3 cannot be emptied: timed out .*single-.*\)\.\n"
+            ):
                 preflight.main()
         brokers.kill()

@@ -7,6 +7,7 @@ import contextlib
 import functools
 import io
 import json
+import re
 import sys
 import tempfile
 import time
@@ -33,6 +34,12 @@ class Outcome(NamedTuple):
     failed: bool
     stdout: str
     stderr: str
+
+    @property
+    def problem(self) -> str:
+        """The error message on one line, without the progress before it and the cluster's name after it."""
+        message = re.split(r"(?m)^Error: ", self.stderr, maxsplit=1)[-1]
+        return " ".join(re.sub(r"(?m)^on cluster .*", "", message).split())
 
 
 @functools.cache

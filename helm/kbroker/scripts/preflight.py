@@ -238,15 +238,13 @@ def empty(leaving: list[str], wanted: Json, installed: Json) -> None:
                 "upgrade as replicaCount"
             ) from None
         if any(each["replicas"] or each["voter"] for each in brokers if str(each["id"]) in leaving):
-            raise Refusal(
-                f"broker {listed} cannot be emptied: {begun.stderr.strip().removeprefix('Error: ')}"
-            )
+            raise Refusal(f"broker {listed} cannot be emptied: {begun.problem}")
         return
     ask_for_balance(wanted, installed)  # also if this upgrade is abandoned
     print(f"emptying broker {listed}. If Helm's --timeout expires first, repeat the upgrade", flush=True)
     deadline, before = time.monotonic() + EMPTYING_S_MAX, None
     while (emptied := attempt(*remove, f"--timeout={STUCK_S}")).failed:
-        why = emptied.stderr.strip().splitlines()[-1].removeprefix("Error: ")
+        why = emptied.problem
         print(why, flush=True)
         plan = (status_if_known() or {}).get("plan")
         if time.monotonic() > deadline or (plan and not plan["leaving"]):

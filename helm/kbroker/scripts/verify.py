@@ -114,7 +114,7 @@ def backup() -> Finding:
         return Finding(
             "backup", "ok", "new whole point {point} in {url}".format_map(json.loads(outcome.stdout))
         )
-    problem = " ".join(outcome.stderr.split()).removeprefix("Error: ")
+    problem = outcome.problem
     if borrowing := cluster_status().get("borrowing"):
         cure = (
             f"keep {', '.join(borrowing['urls'])}, and test again once `kbroker cluster status` no "
