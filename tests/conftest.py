@@ -6,6 +6,7 @@ import gc
 import logging
 import os
 import resource
+import signal
 import socket
 import sys
 import tarfile
@@ -61,6 +62,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Tell the helpers what was asked for."""
     keep_bytecode()
     raise_limit_of_open_files()
+    restore_interrupts()
     clients.required = bool(config.getoption("--require-clients"))
     wanted = os.environ.get("KBROKER_TESTS_ON", "source")
     if (wanted == "compiled") != kbroker.is_compiled():
@@ -90,6 +92,12 @@ def raise_limit_of_open_files() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if 0 <= soft < 1024:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard if 0 <= hard < 1024 else 1024, hard))
+
+
+def restore_interrupts() -> None:
+    """Let tests send Ctrl-C. A script's background jobs ignore SIGINT, and the processes that they start inherit that."""
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_sessionstart() -> None:

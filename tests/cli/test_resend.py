@@ -393,11 +393,7 @@ def test_an_interrupted_run_says_what_it_has_sent(queue, cli, resend, monkeypatc
     cli("topic", "delete-records", queue.name, "--before", 1)
     monkeypatch.setattr(run, "ROUND_JOBS_MAX", 2)
     interrupt(monkeypatch, 6, press)
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
-    try:
-        done = cli("group", "resend", queue.name, "--execute", code=code)
-    finally:
-        signal.signal(signal.SIGINT, before)
+    done = cli("group", "resend", queue.name, "--execute", code=code)
 
     assert "is sent instead. The copy does not have the job's headers" in done.err
     assert "sent 2 jobs before stopping. Run the same command again to send the rest" in done.err

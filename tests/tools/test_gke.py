@@ -6,7 +6,6 @@ import io
 import os
 import re
 import shlex
-import signal
 import subprocess
 import sys
 
@@ -314,7 +313,6 @@ def test_after_ctrl_c_the_running_program_may_finish_and_no_package_is_needed(tm
         [sys.executable, "-S", "-m", "tools.gke"],
         cwd=ROOT,
         env=os.environ | {"PATH": str(tmp_path)},
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
         capture_output=True,
         text=True,
         timeout=60,
