@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from kbroker.protocol.records import build_batch, record
-from tests.sim import damaged
+from tests.sim import damaged, replicated
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.cluster import SimCluster
@@ -390,3 +390,28 @@ def test_a_run_counts_a_wrong_length_as_damage_even_in_a_batch_that_compaction_m
     damaged.flip(sim[0], 9, damaged.LENGTH - 3, bit=1)
 
     assert not check.is_repaired(sim[0])
+
+
+def test_a_paused_leader_may_commit_a_record_whose_copies_a_reassignment_has_removed():
+    with SimCluster(5) as sim:
+        sim.start()
+        ReplicaCheck(sim)
+        leader, followers = sim[4], sim.brokers[:4]
+        replicated.create(sim, (4, 0, 1, 2, 3))
+        replicated.write(sim, b"first")
+        for each in followers:
+            each.limit_disk(20_000)
+        replicated.write(sim, b"second", acks=1)
+        sim.until(lambda: 2 == replicated.replica(leader).log.flushed)
+        sim.until(lambda: all(2 == replicated.replica(each).log.end for each in followers))
+        assert 1 == replicated.replica(leader).high_watermark
+        leader.pause()
+        sim.until(lambda: all(2 == replicated.replica(each).log.flushed for each in followers))
+        for each in followers:
+            each.mend_disk()
+
+        replicated.move(sim, 4, 0)
+        sim.until(lambda: not any(each.files("t-0*/*.log") for each in followers[1:]))
+        leader.resume()
+
+        assert [b"first", b"second"] == sim.wait(sim.client.values("t"))

@@ -173,10 +173,17 @@ class ReplicaCheck:
             )
         ]
         self._history_of(partition).require(
-            len(holders) > replicas // 2,
+            len(holders) > replicas // 2 or self._is_majority_of_newest(partition, holders),
             "not on a majority of disks",
             f"{broker} commits offset {BATCH_HEAD.unpack_from(batch)[0]}, which is synced on {holders}",
         )
+
+    def _is_majority_of_newest(self, partition: Partition, holders: list[int]) -> bool:
+        """Judge by the current replicas. A paused leader does not know that a reassignment has removed some copies."""
+        newest = self._sim.newest
+        topic = newest and newest.state.topics_by_id.get(partition.topic_id)
+        replicas = topic.partitions[partition.tp.partition].replicas if topic else ()
+        return len(set(holders) & set(replicas)) > len(replicas) // 2
 
 
 def _key(partition: Partition) -> tuple[str, int]:
