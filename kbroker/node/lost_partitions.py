@@ -45,8 +45,8 @@ async def report_lost_partitions(
             partitions=",".join(map(str, report.partitions)),
             backup=report.backup,
             cure=(
-                f"if the original files still exist, stop this broker and start it with those files{restore} "
-                "(docs/broker-down.md)"
+                "if the original files still exist, stop this broker and put them back as "
+                f"docs/broker-down.md describes{restore}"
             ),
         )
     if state.feature_level < features.LOST_PARTITIONS:

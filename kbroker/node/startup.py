@@ -102,7 +102,7 @@ async def _open_directory(directory: LogDirectory, settings: Settings, disk: Dis
         logger.error(
             "partition lost: a checkpoint names it, its folder is gone",
             partition=str(tp),
-            cure="stop the broker, put the folder back and restart, or continue without its records"
+            cure="put the folder back as docs/broker-down.md describes, or continue without its records"
             if settings.cluster is None
             else "no action is needed if the partition has other replicas, because it will be fetched from them",
         )

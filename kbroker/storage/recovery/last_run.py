@@ -161,14 +161,17 @@ class LastRun:
         stopped_at = 0
         if expected.clean:
             stopped_at = self._checkpoints.recovery.get(tp, OFFSET_MAX) if log is None else log.end
-        # A clean stop saves the end as the recovery point. The last batch alone may have a wrong offset.
-        if log is None or (is_replica and log.end > expected.point):
+        # A clean stop saves the end as the recovery point. If the log ends later, either its last batch has a wrong
+        # offset, or its folder was missing at that stop and has been put back in the state that a crash left.
+        if log is None or log.end > expected.point:
             from kbroker.storage.recovery.tail import TailCheck
 
+            # An only copy is never cut below the end that a clean stop seems to have left.
+            kept = expected if log is None or is_replica else expected._replace(journalled=log.end)
             log = listing.find_segments(disk, folder, config, known=max(expected.point, expected.start))
             if log.segments:
                 check = TailCheck(
-                    disk, self._health.reserve, log, expected, fsync=self.is_careful, compared=self._compared
+                    disk, self._health.reserve, log, kept, fsync=self.is_careful, compared=self._compared
                 )
                 log = yield from check.run()
             if log.gap_seen:

@@ -1,0 +1,76 @@
+"""A partition's folder is missing after a crash. The operator puts it back, as docs/broker-down.md describes."""
+
+import pytest
+
+from tests.sim.backups import ask, backed_up, saved, write
+from tests.sim.broker import DATA_DIR
+from tests.sim.tiered import numbered, tiered
+
+FOLDER, AWAY = f"{DATA_DIR}/t-0", "/away"
+RECOVERY_POINTS = "recovery-point-offset-checkpoint"
+# With a journal, the newest records may be only in its entries, which the first startup puts aside.
+NO_JOURNAL = {"kbroker.journal.bytes": "0"}
+
+
+def plain(size):
+    return backed_up(size, NO_JOURNAL, replicas=[[0]])
+
+
+def unsealed(size):
+    return tiered(size, NO_JOURNAL, {"internal.segment.bytes": "100000"}, replicas=[[0]])
+
+
+def move(broker, source, target):
+    broker.disk.rename(source, target)
+    for folder in (DATA_DIR, "/"):
+        broker.disk.sync_dir(folder)
+
+
+def crash_and_start_without_folder(sim, *, is_checkpointed=True):
+    write(sim, *numbered(10))
+    saved(sim)
+    if is_checkpointed:
+        sim.stop(sim[0])
+        sim.start(sim[0])
+    write(sim, *numbered(15, 10))
+    saved(sim)
+    sim[0].kill()
+    move(sim[0], FOLDER, AWAY)
+    sim.start(sim[0])
+    sim.run(5)
+    assert sim[0].lines("only replicas are lost")
+
+
+def assert_intact(sim):
+    sim.start(sim[0])
+    sim.run(5)
+    assert numbered(15) == sim.wait(sim.client.values("t"))
+    assert (0, []) == (ask(sim).error_code, sim[0].lines("log damaged"))
+    assert 15 == sim.wait(sim.client.produce("t", 0, b"next"))
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_returned_folder_is_recovered_although_the_last_stop_was_clean(size):
+    with plain(size) as sim:
+        crash_and_start_without_folder(sim)
+        sim.stop(sim[0])
+
+        move(sim[0], AWAY, FOLDER)
+
+        assert_intact(sim)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("is_checkpointed", [True, False])
+@pytest.mark.parametrize("cluster", [plain, unsealed])
+def test_the_manuals_steps_replace_a_new_folder_with_the_original(cluster, is_checkpointed, size):
+    with cluster(size) as sim:
+        crash_and_start_without_folder(sim, is_checkpointed=is_checkpointed)
+        write(sim, *[b"in the meantime"] * 20)
+        sim.stop(sim[0])
+
+        sim[0].remove("t-0")
+        move(sim[0], AWAY, FOLDER)
+        sim[0].remove(RECOVERY_POINTS)
+
+        assert_intact(sim)
