@@ -44,7 +44,7 @@ def is_current(entry: PartitionEntry, offsets: OffsetRange) -> bool:
         return offsets.is_left_out == entry.is_left_out
     if offsets.seal_to or entry.lack or entry.end != offsets.end or entry.start < offsets.start:
         return False
-    return entry.leader_epoch == offsets.leader_epoch or entry.start == entry.end
+    return entry.leader_epoch == offsets.leader_epoch or offsets.start == offsets.end
 
 
 def without_records(offsets: OffsetRange) -> PartitionEntry | None:
@@ -73,8 +73,10 @@ def kept(entry: PartitionEntry, offsets: OffsetRange, local: Local, *, repacks: 
         indexes=tuple(each for each in entry.indexes if each.end > start),
         extents=tuple(each for each in entry.extents if each.end > start),
     )
-    # Rule B5: equal epochs at one offset mean equal logs up to there.
-    if local.last_epoch != entry.last_epoch or _holds_deleted_records(entry, offsets, local, repacks=repacks):
+    # Rule B5: equal epochs at one offset mean equal logs up to there. Another log's start offset does not apply.
+    if local.last_epoch != entry.last_epoch:
+        return anew(offsets, offsets.start)
+    if _holds_deleted_records(entry, offsets, local, repacks=repacks):
         return anew(offsets, start)
     new_bytes = local.bytes_beyond if entry.end < offsets.end else 0
     tail = [each for each in _tail(entry) if each.base >= offsets.sealed_to]

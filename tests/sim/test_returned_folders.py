@@ -4,6 +4,7 @@ import pytest
 
 from tests.sim.backups import ask, backed_up, saved, write
 from tests.sim.broker import DATA_DIR
+from tests.sim.checks.points import Saved
 from tests.sim.tiered import numbered, tiered
 
 FOLDER, AWAY = f"{DATA_DIR}/t-0", "/away"
@@ -46,6 +47,7 @@ def assert_intact(sim):
     sim.run(5)
     assert numbered(15) == sim.wait(sim.client.values("t"))
     assert (0, []) == (ask(sim).error_code, sim[0].lines("log damaged"))
+    assert numbered(15) == Saved(sim.store.objects).values("t")
     assert 15 == sim.wait(sim.client.produce("t", 0, b"next"))
 
 
@@ -63,14 +65,31 @@ def test_a_returned_folder_is_recovered_although_the_last_stop_was_clean(size):
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("is_checkpointed", [True, False])
 @pytest.mark.parametrize("cluster", [plain, unsealed])
-def test_the_manuals_steps_replace_a_new_folder_with_the_original(cluster, is_checkpointed, size):
+@pytest.mark.parametrize("interim", [3, 20])
+def test_the_manuals_steps_replace_a_new_folder_with_the_original(cluster, is_checkpointed, size, interim):
     with cluster(size) as sim:
         crash_and_start_without_folder(sim, is_checkpointed=is_checkpointed)
-        write(sim, *[b"in the meantime"] * 20)
+        write(sim, *[b"in the meantime"] * interim)
+        saved(sim)
         sim.stop(sim[0])
 
         sim[0].remove("t-0")
         move(sim[0], AWAY, FOLDER)
         sim[0].remove(RECOVERY_POINTS)
+
+        assert_intact(sim)
+
+
+def test_a_returned_folder_is_backed_up_again_without_a_new_record():
+    with plain(1) as sim:
+        write(sim, *numbered(15))
+        sim.stop(sim[0])
+        move(sim[0], FOLDER, AWAY)
+        sim.start(sim[0])
+        assert [] == sim.wait(sim.client.values("t"))
+        assert 0 == ask(sim).error_code
+        sim.stop(sim[0])
+
+        move(sim[0], AWAY, FOLDER)
 
         assert_intact(sim)
