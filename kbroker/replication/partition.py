@@ -52,7 +52,7 @@ from kbroker.replication.recompression import (
     recompressed,
 )
 from kbroker.replication.refused_batches import RefusedBatches
-from kbroker.replication.roles import RESIGNED
+from kbroker.replication.roles import RESIGNED_ONLY_REPLICA
 from kbroker.replication.transaction_rules import EndMarker, Permit, check_marker, producer_in
 from kbroker.seams import Clock
 from kbroker.storage.log import PartitionLog
@@ -226,7 +226,7 @@ class Partition(Observer, Settler):
         self.was_in_sync = self.was_in_sync or leads
         self._role_start = self.log.end
         self._replace_roles(leading, following)
-        if self.is_replicated and following is not RESIGNED:  # an only replica may wait in that role too
+        if self.is_replicated:
             self.log.save_found_start()
         if epoch != before or leads != led:  # rule 18: other records may take the offsets that are waited for
             self.waiters.fail_all(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -266,7 +266,9 @@ class Partition(Observer, Settler):
     @property
     def is_replicated(self) -> bool:
         """Whether the partition has other replicas."""
-        return self.leading is not None or self.following is not None
+        if self.following is None:
+            return self.leading is not None
+        return self.following is not RESIGNED_ONLY_REPLICA
 
     @property
     def is_watermark_current(self) -> bool:

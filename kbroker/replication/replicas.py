@@ -26,7 +26,7 @@ from kbroker.observe.meters import TopicTraffic
 from kbroker.replication.lookup import PartitionLookup
 from kbroker.replication.partition import Partition
 from kbroker.replication.refused_batches import RefusedBatches
-from kbroker.replication.roles import RESIGNED
+from kbroker.replication.roles import RESIGNED, RESIGNED_ONLY_REPLICA
 from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Timer
 from kbroker.storage.directory import LogDirectory
@@ -299,7 +299,8 @@ class Replicas:
             and view.leader == self._node_id
             and not (has_role or tier.may_lead(view.leader_epoch))
         ):
-            partition.follow(view.leader, view.leader_epoch, RESIGNED)
+            idle = RESIGNED if len(view.replicas) > 1 else RESIGNED_ONLY_REPLICA
+            partition.follow(view.leader, view.leader_epoch, idle)
             tier.prepare_to_lead(partial(self._lead_after_restart, partition))
         elif len(view.replicas) > 1 and self.replicator is not None:
             self.replicator.take_role(partition, topic)

@@ -79,6 +79,8 @@ class _Resigned(FollowerRole):
 
 
 RESIGNED: FollowerRole = _Resigned()
+# The same role for a partition that has no other replica.
+RESIGNED_ONLY_REPLICA: FollowerRole = _Resigned()
 
 
 class ReplicationCounters:

@@ -123,7 +123,7 @@ def restart_log(
                 partition.truncated()
             # Records above an older start on the disk would look like a lost first segment. If the folder of an only
             # replica is missing, the older start is kept, because the operator may still put that folder back.
-            if log.segments or _has_other_replicas(archive, state):
+            if log.segments or partition.is_replicated:
                 yield wait(log.delete_before, log.start)
             known = point_end_of(partition, state)
             if log.start < log.end < known.end and log.epochs.last != partition.leader_epoch:
@@ -171,11 +171,6 @@ def _fill_gap(context: TieringContext, partition: Partition, end: int) -> Steps[
                 f"the log could not skip ahead to offset {end} because a write failed",
             )
         yield sleep(context.clock, FLUSH_POLL_SECONDS)
-
-
-def _has_other_replicas(archive: Archive, state: ClusterState) -> bool:
-    topic = state.topics_by_id.get(archive.topic_id)
-    return topic is not None and len(topic.partitions[archive.partition].replicas) > 1
 
 
 def _may_be_foreign(archive: Archive, state: ClusterState) -> bool:
