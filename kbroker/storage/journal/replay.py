@@ -320,7 +320,11 @@ def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
         "records of a lost folder put aside",
         folder=folder,
         offsets=f"{first}-{runs[-1].end - 1}",
-        cure="if the partition has no other replica, read them with `kbroker dump-log` and produce them again",
+        cure=(
+            "no action is needed if the partition has other replicas. Otherwise, put the original folder back "
+            "if it still exists, as docs/broker-down.md describes. Then read these records with "
+            "`kbroker dump-log`, and produce again only those that the topic is missing"
+        ),
     )
 
 

@@ -166,12 +166,20 @@ class LastRun:
         if log is None or log.end > expected.point:
             from kbroker.storage.recovery.tail import TailCheck
 
-            # An only copy is never cut below the end that a clean stop seems to have left.
-            kept = expected if log is None or is_replica else expected._replace(journalled=log.end)
+            kept_below = expected.kept_below
+            if log is not None and expected.role is Role.ONLY_COPY:
+                # An only copy is never cut below the end that a clean stop seems to have left.
+                kept_below = max(kept_below, log.end)
             log = listing.find_segments(disk, folder, config, known=max(expected.point, expected.start))
             if log.segments:
                 check = TailCheck(
-                    disk, self._health.reserve, log, kept, fsync=self.is_careful, compared=self._compared
+                    disk,
+                    self._health.reserve,
+                    log,
+                    expected,
+                    kept_below=kept_below,
+                    fsync=self.is_careful,
+                    compared=self._compared,
                 )
                 log = yield from check.run()
             if log.gap_seen:
@@ -198,10 +206,10 @@ class LastRun:
                 partitions=",".join(map(str, self._late_starts[:NAMED_MAX])),
                 number=len(self._late_starts),
                 cure=(
-                    "if the first segments of these partitions were removed by hand, put them back. If the "
-                    "topic is not tiered, you can instead confirm the start offset with DeleteRecords. Do "
-                    "not use DeleteRecords on a tiered topic, because that would delete its records in the "
-                    "bucket"
+                    "if the first segments of these partitions were removed by hand, put them back. If a "
+                    "whole folder was removed, put it back as docs/broker-down.md describes. If the topic is "
+                    "not tiered, you can instead confirm the start offset with DeleteRecords. Do not use "
+                    "DeleteRecords on a tiered topic, because that would delete its records in the bucket"
                 ),
             )
         self.journalled, self._compared, self._late_starts = {}, {}, []

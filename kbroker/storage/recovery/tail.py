@@ -1,6 +1,6 @@
 """Checks a log's batches from its recovery point on, and rebuilds their indexes. Cuts a torn tail, and keeps damage.
 
-A fault below `Expected.kept_below` is damage: its bytes stay, and the check goes on at the next whole batch. Any other
+A fault below `kept_below` is damage: its bytes stay, and the check goes on at the next whole batch. Any other
 fault ends the log. What lies behind it is put aside if it may hold a whole batch.
 """
 
@@ -50,6 +50,7 @@ class TailCheck:
         found: FoundLog,
         expected: Expected,
         *,
+        kept_below: int,
         fsync: bool,
         compared: dict[str, int],
     ) -> None:
@@ -57,6 +58,7 @@ class TailCheck:
         self._reserve = reserve
         self._found = found
         self._expected = expected
+        self._kept_below = kept_below
         self._fsync = fsync
         # by a segment's path: rule S2 holds from this position on. An entry is good for one check.
         self._compared = compared
@@ -112,7 +114,7 @@ class TailCheck:
             may_skip = self._end < segment.base <= expected.compacted_to
             if expected.gaps and (may_skip or segment.base - self._end > GAP_IN_SEGMENT_MAX):
                 self._gap_seen = True
-            elif self._end >= expected.kept_below:  # a power cut took the end of the segment before
+            elif self._end >= self._kept_below:  # a power cut took the end of the segment before
                 return False
             elif not self._ends_damaged:
                 self._keep(
@@ -129,7 +131,7 @@ class TailCheck:
             yield from drop_unwritten(self._disk, segment.log_path, position)
         for resumptions in range(RESUMPTIONS_MAX):
             fault = yield from self._check_batches(segment, position, resumes=resumptions > 0)
-            if fault is None or self._end >= self._expected.kept_below:
+            if fault is None or self._end >= self._kept_below:
                 return fault
             self._keep(segment, fault)
             if (following := (yield from _next_header(segment, fault.position, self._end))) is None:
