@@ -39,6 +39,8 @@ _IMPORT_FUNCTION = re.compile(
     r"(?m)^ *((?:static )?(?:char |int |PyObject \*)(?:CPyDef_\w+___top_level__|CPy(?:Init|InitOnly|Exec)_\w+)"
     r"\((?:void|PyObject \*module)\))(?: \{)?$"
 )
+# The file of mypyc's runtime library that passes an exception on to the generator behind a `yield from`.
+_DELEGATION_FILE = "misc_ops.c"
 CACHE_VARIABLE = "KBROKER_COMPILE_CACHE"
 OPTIMIZATION_VARIABLE = "KBROKER_COMPILE_OPTIMIZATION"
 
@@ -91,6 +93,9 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
     c_code = "\n".join(Path(each).read_text(encoding="utf-8") for each in shared.sources)
     cold_header.write_text(cold_declarations(c_code))
     shared.extra_compile_args = [*shared.extra_compile_args, "-include", str(cold_header)]
+    corrected = _correct_delegation(work / "runtime")
+    shared.include_dirs = [str(corrected.parent), *shared.include_dirs]
+    shared.depends = [*shared.depends, str(corrected)]
     for extension in extensions:
         extension.extra_compile_args = [*extension.extra_compile_args, *C_OPTIONS]
         extension.extra_link_args = [*extension.extra_link_args, *LINKER_OPTIONS]
@@ -99,6 +104,21 @@ def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
     command.ensure_finalized()
     command.run()
     return {str(path.relative_to(work / "lib")): path for path in map(Path, command.get_outputs())}
+
+
+def _correct_delegation(folder: Path) -> Path:
+    """Write a copy of mypyc's runtime file in which `yield from` calls `throw` with one argument, and return its path.
+
+    mypyc passes three arguments, which Python 3.12 deprecates. If warnings are errors, an interpreted generator would
+    not receive the exception, and the broker would handle a DeprecationWarning instead of, for example, a full disk.
+    """
+    from mypyc.build import include_dir, write_file
+
+    original = Path(include_dir(), _DELEGATION_FILE).read_text(encoding="utf-8")
+    copy = folder / _DELEGATION_FILE
+    # An unchanged file keeps its modification time, so a cached build stays valid.
+    write_file(str(copy), original.replace("(_m, type, value, traceback, NULL)", "(_m, value, NULL)"))
+    return copy
 
 
 def cold_declarations(c_code: str) -> str:

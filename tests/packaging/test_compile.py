@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 import re
+import shutil
 import tempfile
 from pathlib import Path
 
 import pytest
+
+from tests.support.python_runs import run_python
 
 HOOK = Path(__file__).parents[2] / "packaging" / "compile.py"
 
@@ -103,3 +107,36 @@ def test_only_the_generated_functions_that_import_a_module_are_marked_as_cold(co
         "CPyInitOnly_one",
         "CPyInit_one",
     ] == sorted(re.findall(r"(CPy\w+_one\w*)\(", declarations))
+
+
+DELEGATING = """
+from collections.abc import Generator
+
+def outer(inner: Generator[object, None, None]) -> Generator[object, None, None]:
+    yield from inner
+"""
+THROWING = """
+import one
+
+class Inner:
+    def __iter__(self): return self
+    def __next__(self): return None
+    def throw(self, *arguments): return arguments
+
+steps = one.outer(Inner())
+next(steps)
+print(steps.throw(OSError("full")))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
+def test_a_compiled_yield_from_passes_an_exception_as_one_argument(compile_py, root, monkeypatch):
+    """Python 3.12 and later warn about three arguments, and a warning that is an error replaces the exception."""
+    (root / "one.py").write_text(DELEGATING)
+    monkeypatch.setenv(compile_py.OPTIMIZATION_VARIABLE, "0")
+    built = compile_py._compile(root, ["one.py"], root / "work")
+
+    done = run_python(THROWING, PYTHONPATH=os.path.commonpath([each.parent for each in built.values()]))
+
+    assert ("(OSError('full'),)\n", "") == (done.stdout, done.stderr)
