@@ -12,7 +12,7 @@ from kbroker.schemas.comparison import Comparison
 
 
 def run_python(code):
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, text=True, timeout=60)
     assert "" == done.stderr
     return done.stdout.strip()
 

@@ -51,7 +51,7 @@ def add_logs(broker, count):
 
 
 def pause(broker, seconds):
-    broker.clock.advance(seconds * 1000 + 1)
+    broker.clock.advance(round(seconds * 1000) + 1)
     broker.settle()
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from pathlib import Path
 
+import kbroker
 from tests.support.peers import ROOT
 
 
@@ -22,6 +24,8 @@ def run_python(code, **environment):
 
 
 LIMIT_S = 100
+# The build under test comes first, because it may be the compiled one.
+BUILD_AND_TESTS = os.pathsep.join([str(Path(kbroker.__file__).parents[1]), str(ROOT)])
 # Heavy, and nothing that our fixtures have to do with.
 WITHOUT_HYPOTHESIS = ("-p", "no:hypothesispytest")
 WITHOUT_ASYNCIO = (*WITHOUT_HYPOTHESIS, "-p", "no:asyncio")
@@ -46,7 +50,7 @@ def run(tmp_path, tests, *options, plugins=WITHOUT_ASYNCIO, status=0, **environm
             *options,
         ],
         cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(ROOT), "SAY": str(tmp_path / "said"), **environment},
+        env={**os.environ, "PYTHONPATH": BUILD_AND_TESTS, "SAY": str(tmp_path / "said"), **environment},
         capture_output=True,
         text=True,
         timeout=LIMIT_S,
