@@ -73,8 +73,8 @@ def kept(entry: PartitionEntry, offsets: OffsetRange, local: Local, *, repacks: 
         indexes=tuple(each for each in entry.indexes if each.end > start),
         extents=tuple(each for each in entry.extents if each.end > start),
     )
-    # Rule B5: equal epochs at one offset mean equal logs up to there. Another log's start offset does not apply.
-    if local.last_epoch != entry.last_epoch:
+    # Rule B5: equal epochs at one offset mean equal logs up to there, but the log may have got older records back.
+    if local.last_epoch != entry.last_epoch or max(offsets.start, offsets.sealed_to) < start:
         return anew(offsets, offsets.start)
     if _holds_deleted_records(entry, offsets, local, repacks=repacks):
         return anew(offsets, start)

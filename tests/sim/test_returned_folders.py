@@ -93,3 +93,22 @@ def test_a_returned_folder_is_backed_up_again_without_a_new_record():
         move(sim[0], AWAY, FOLDER)
 
         assert_intact(sim)
+
+
+def test_a_returned_first_segment_is_backed_up_again():
+    with backed_up(1, NO_JOURNAL, config={"internal.segment.bytes": "1024"}) as sim:
+        values = [bytes([number]) * 400 for number in range(6)]
+        for value in values:
+            write(sim, value)
+        sim.stop(sim[0])
+        move(sim[0], f"{FOLDER}/{0:020}.log", AWAY)
+        sim.start(sim[0])
+        assert 0 == ask(sim).error_code
+        assert values[2:] == Saved(sim.store.objects).values("t")
+        sim.stop(sim[0])
+
+        move(sim[0], AWAY, f"{FOLDER}/{0:020}.log")
+        sim.start(sim[0])
+
+        assert 0 == ask(sim).error_code
+        assert values == Saved(sim.store.objects).values("t")

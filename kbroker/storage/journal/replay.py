@@ -14,7 +14,7 @@ from uuid import UUID
 
 from kbroker.cooperative import ITEM_BYTES, Work, run_now
 from kbroker.errors import StartError
-from kbroker.model import TopicPartition
+from kbroker.model import TopicPartition, uuid_text
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
 from kbroker.seams import Disk, File
@@ -251,7 +251,7 @@ class _Segments:
                 left = [run for run in left if run.end > self._starts.get(tp, 0)]
             if left:  # rule J5: neither a folder nor a segment is made again
                 folder = f"{path}/{topic_id.hex()}-{partition}.{self._stray_suffix}"
-                self._spend(partial(_put_aside, disk, folder, left))
+                self._spend(partial(_put_aside, disk, folder, key[0], left))
             yield 0
 
     def lacking_bytes(self, groups: list[format.Group]) -> int:
@@ -306,7 +306,7 @@ def _from_disk(disk: Disk, file: File, at: int, end: int) -> bytes:
         return b""
 
 
-def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
+def _put_aside(disk: Disk, folder: str, topic_id: UUID, runs: list[_Run]) -> None:
     """Keep the entries that have no place: their folder or segment is gone or too short, or has lost its topic id."""
     first = RecordBatch(runs[0].batches[0]).base_offset
     if not disk.exists(folder):
@@ -319,11 +319,12 @@ def _put_aside(disk: Disk, folder: str, runs: list[_Run]) -> None:
     logger.error(
         "records of a lost folder put aside",
         folder=folder,
+        topic_id=uuid_text(topic_id),
         offsets=f"{first}-{runs[-1].end - 1}",
         cure=(
-            "no action is needed if the partition has other replicas. Otherwise, put the original folder back "
-            "if it still exists, as docs/broker-down.md describes. Then read these records with "
-            "`kbroker dump-log`, and produce again only those that the topic is missing"
+            "no action is needed if the partition has other replicas. Otherwise, read these records with "
+            "`kbroker dump-log`, and produce again those that the topic is missing. If the partition's folder "
+            "was only moved, first put it back as docs/broker-down.md describes"
         ),
     )
 

@@ -208,8 +208,9 @@ class LastRun:
                 cure=(
                     "if the first segments of these partitions were removed by hand, put them back. If a "
                     "whole folder was removed, put it back as docs/broker-down.md describes. If the topic is "
-                    "not tiered, you can instead confirm the start offset with DeleteRecords. Do not use "
-                    "DeleteRecords on a tiered topic, because that would delete its records in the bucket"
+                    "not tiered, you can instead confirm the start offset with a Kafka client's DeleteRecords "
+                    "request, or with kafka-delete-records.sh. Do not use DeleteRecords on a tiered topic, "
+                    "because that would delete its records in the bucket"
                 ),
             )
         self.journalled, self._compared, self._late_starts = {}, {}, []
