@@ -319,8 +319,8 @@ def _put_aside(disk: Disk, folder: str, topic_id: UUID, runs: list[_Run]) -> Non
     logger.error(
         "records of a lost folder put aside",
         folder=folder,
-        topic_id=uuid_text(topic_id),
         offsets=f"{first}-{runs[-1].end - 1}",
+        topic_id=uuid_text(topic_id),
         cure=(
             "no action is needed if the partition has other replicas. Otherwise, read these records with "
             "`kbroker dump-log`, and produce again those that the topic is missing. If the partition's folder "

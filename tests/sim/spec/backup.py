@@ -36,7 +36,9 @@ LOG_RULES = {
     ),
     "B5": (
         "The leader uploads a log again if the last uploaded offset now has a different leader epoch, as "
-        "after an unclean election, because the backup then holds records that the log has replaced."
+        "after an unclean election, because the backup then holds records that the log has replaced. "
+        "It also does so if the log starts with records that neither the backup nor the archive has, as "
+        "after a segment was put back."
     ),
 }
 POINT_RULES = {

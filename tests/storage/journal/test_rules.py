@@ -364,7 +364,7 @@ def test_the_entries_of_a_lost_folder_are_put_aside(logs, caplog, lost):
 
     (folder,) = [name for name in logs.disk.list("/data") if name.startswith(f"{TOPIC_ID.hex}-0.")]
     assert value in logs.disk.read(f"/data/{folder}/{1:020}.log")
-    assert f"folder=/data/{folder} offsets=1-1" in caplog.text
+    assert f"folder=/data/{folder} offsets=1-1 topic_id=AAAAAAAAAAAAAAAAAAASNA" in caplog.text
 
 
 def test_the_entries_of_a_deleted_partition_are_not_put_aside_whenever_the_power_goes():
