@@ -342,6 +342,7 @@ OTHERS = [
 @pytest.mark.parametrize("codec", ALL_CODECS)
 @given(records=record_lists())
 def test_batches_built_by_other_libraries_are_decoded(module, codec, records):
+    foreign_records.require_codec(module, codec)
     batch = view_of(theirs(module, records, codec))
 
     assert records == list(decode_records(batch))
@@ -353,6 +354,8 @@ def test_batches_built_by_other_libraries_are_decoded(module, codec, records):
 @pytest.mark.parametrize("codec", ALL_CODECS)
 @given(records=record_lists())
 def test_other_libraries_decode_our_batches(module, codec, records):
+    foreign_records.require_codec(module, codec)
+
     assert records == read_by(module, build_batch(records, codec=codec))
 
 

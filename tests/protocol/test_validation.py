@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression, validation
-from kbroker.protocol.compression import CODECS, LZ4, compress
+from kbroker.protocol.compression import CODECS, compress
 from kbroker.protocol.fast_walk import STEP_RECORDS
 from kbroker.protocol.plain_walk import RECORD_ERRORS_MAX, STEP_ITEMS, RecordsRejected
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record
@@ -30,7 +30,6 @@ from tests.support.batches import (
     with_records,
     writable,
 )
-from tests.support.clients import imported
 from tests.support.long import more_examples
 from tests.support.odd_batches import random_records, sealed
 
@@ -82,8 +81,7 @@ def test_a_batch_from_build_batch_is_accepted(codec, records):
 @pytest.mark.parametrize("module", [foreign_records.kafka_python, foreign_records.aiokafka])
 @pytest.mark.parametrize("codec", ALL_CODECS)
 def test_batches_built_by_other_clients_are_accepted(module, codec):
-    if (module, codec) == (foreign_records.kafka_python, LZ4):
-        imported("lz4")
+    foreign_records.require_codec(module, codec)
     builder = module.DefaultRecordBatchBuilder(
         magic=2,
         compression_type=codec,

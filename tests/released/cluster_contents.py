@@ -9,7 +9,7 @@ from typing import Any
 
 from tests.released import contents as read
 from tests.released.contents import EARLIEST, LATEST, METADATA, Place
-from tests.released.wire import LIMIT_S, Wire
+from tests.released.wire import LIMIT_S, Wire, records_in
 
 DESCRIBE_ACLS, DESCRIBE_USERS = 29, 50
 ANY = 1  # in a filter of ACLs
@@ -120,7 +120,7 @@ def _of_partition(wires: Sequence[Wire], place: Place, view: Any) -> dict[str, A
             id: [
                 [record.offset, batch.leader_epoch, read.text_of(record.value)]
                 for batch in read.batches(wires[id], place, start, end)
-                for record in batch
+                for record in records_in(batch)
                 if record.offset >= start
             ]
             for id in view.replica_nodes

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from tests.released.wire import DefaultRecordBatch, MemoryRecords, Wire
+from tests.released.wire import DefaultRecordBatch, MemoryRecords, Wire, records_in
 
 Place = tuple[str, int]  # topic and partition
 
@@ -122,7 +122,7 @@ def records_of(found: list[DefaultRecordBatch], start: int) -> list[list[Any]]:
             _headers(each),
         ]
         for batch in found
-        for each in batch
+        for each in records_in(batch)
         if each.offset >= start and not batch.is_control_batch
     ]
 

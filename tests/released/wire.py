@@ -9,6 +9,7 @@ import dataclasses
 import io
 import socket
 import warnings
+from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -20,11 +21,13 @@ from kio.serial._introspect import EntityField, EntityTupleField, classify_field
 with warnings.catch_warnings():
     # kafka-python loads its schemas by a call that Python has deprecated
     warnings.simplefilter("ignore", DeprecationWarning)
+    from aiokafka.record.default_records import DefaultRecordBatch as AiokafkaBatch
+    from kafka.codec import has_lz4
     from kafka.net.sasl.scram import ScramClient
     from kafka.record.default_records import DefaultRecordBatch, DefaultRecordBatchBuilder
     from kafka.record.memory_records import MemoryRecords
 
-__all__ = ["DefaultRecordBatch", "MemoryRecords", "ScramClient", "Wire", "batch_of"]
+__all__ = ["DefaultRecordBatch", "MemoryRecords", "ScramClient", "Wire", "batch_of", "records_in"]
 
 LIMIT_S = 60
 EPOCH = datetime.fromtimestamp(0, UTC)
@@ -110,6 +113,13 @@ def _nothing(cls: type) -> Any:
 
 
 Record = tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]  # key, value, headers
+
+
+def records_in(batch: DefaultRecordBatch) -> Iterable[Any]:
+    """Return the records of a batch. aiokafka reads lz4 where kafka-python's codec has no wheel, as on Python 3.15."""
+    if batch.compression_type == batch.CODEC_LZ4 and not has_lz4():
+        return AiokafkaBatch(bytes(batch._buffer))
+    return batch
 
 
 def batch_of(*records: Record, timestamp: int, producer: tuple[int, int, int] = (-1, -1, -1)) -> bytes:
