@@ -80,7 +80,8 @@ def open_log(directory: LogDirectory, tp: TopicPartition, topic_id: UUID, config
     if _shows_compaction(directory.disk.list(folder)):  # now, since recovery removes those files
         gaps.note(tp, config)
     fill_first_segment(directory.disk, folder, config, directory.health.reserve)
-    expected = directory.expected(tp, topic_id, config)._replace(gaps=True, compacted_to=OFFSET_MAX)
+    expected = directory.expected(tp, topic_id, config)
+    expected = expected._replace(gaps=True, compacted_to=OFFSET_MAX, adopted=True)
     log = yield from directory.opening(tp, topic_id, config, expected=expected)
     log.save_found_start()  # Kafka saves only a start that lies inside a segment
     if log.may_have_gaps and not was_named:

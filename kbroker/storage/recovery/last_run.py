@@ -149,7 +149,7 @@ class LastRun:
             self._replicas.add(tp)
         elif verdict.start < expected.start:
             self._checkpoints.correct_start(tp, verdict.start)
-        elif verdict.start > expected.start and not (verdict.losses or expected.gaps):
+        elif verdict.start > expected.start and not (verdict.losses or expected.adopted):
             self._late_starts.append(tp)
         return log, verdict
 
@@ -206,11 +206,11 @@ class LastRun:
                 partitions=",".join(map(str, self._late_starts[:NAMED_MAX])),
                 number=len(self._late_starts),
                 cure=(
-                    "if the first segments of these partitions were removed by hand, put them back. If a "
-                    "whole folder was removed, put it back as docs/broker-down.md describes. If the topic is "
-                    "not tiered, you can instead confirm the start offset with a Kafka client's DeleteRecords "
-                    "request, or with kafka-delete-records.sh. Do not use DeleteRecords on a tiered topic, "
-                    "because that would delete its records in the bucket"
+                    "if the first segments or the folders of these partitions were removed by hand, copy "
+                    "them back as docs/broker-down.md describes, and keep the originals. If the topic is "
+                    "neither tiered nor compacted, you can instead confirm the start offset with a Kafka "
+                    "client's DeleteRecords request, or with kafka-delete-records.sh. Do not use DeleteRecords "
+                    "on a tiered topic, because that would delete its records in the bucket"
                 ),
             )
         self.journalled, self._compared, self._late_starts = {}, {}, []

@@ -34,6 +34,7 @@ class Expected(NamedTuple):
     journalled: int  # the journal has flushed batches up to here
     gaps: bool  # offsets may be missing between batches
     compacted_to: int  # none may be missing before a segment that begins above this offset
+    adopted: bool = False  # Kafka wrote the log, so the saved start offset may be below its first segment
 
     @property
     def flushed(self) -> int:

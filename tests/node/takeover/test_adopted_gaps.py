@@ -67,12 +67,13 @@ def test_a_gap_below_the_recovery_point_is_known_by_the_files_of_the_compaction(
     assert_whole_also_after_a_crash(directory, compact(directory))
 
 
-def test_a_log_whose_first_segment_retention_has_deleted_is_not_treated_as_compacted(directory):
+def test_a_log_whose_first_segment_retention_has_deleted_is_not_treated_as_compacted(directory, caplog):
     (directory / f"{FIRST}.log").rename(directory / f"{FIRST}.log.deleted")
 
     Broker({"node.id": "1"}, data_dir=directory).start().stop()
 
     assert "plain" not in (directory / "cleaner-offset-checkpoint").read_text()
+    assert "logs begin above their saved start offset" not in caplog.text
 
 
 @pytest.mark.slow

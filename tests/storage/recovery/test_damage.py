@@ -206,6 +206,18 @@ def test_a_single_broker_logs_a_missing_first_segment_until_its_start_is_confirm
     assert 1 == caplog.text.count("logs begin above their saved start offset partitions=orders-0 number=1")
 
 
+def test_a_missing_first_segment_of_a_compacted_log_is_logged(caplog):
+    logs = Logs(partitions=1, segment_bytes=100, cleanup_policy=frozenset({"compact"}))
+    logs.replicated = False
+    logs.start().write()
+    logs.directory.close()
+    logs.lose(segment(0))
+
+    logs.reopen()
+
+    assert "logs begin above their saved start offset partitions=orders-0 number=1" in caplog.text
+
+
 DURABLE = {"kbroker.fsync.before.ack": "true"}
 
 
