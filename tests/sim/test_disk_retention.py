@@ -472,6 +472,11 @@ def test_a_random_run_deletes_only_what_is_needed_and_may_go(seed):
     assert run_seed(seed).failure is None
 
 
+@pytest.mark.long
+def test_a_rebuild_ends_after_a_manual_reassignment_to_the_dead_broker_is_cancelled():
+    assert run_seed(262646316).failure is None
+
+
 DEFECTS = {
     "young record deleted": (Segment, "written_ms", lambda segment: 0),
     "protected record deleted": (deletion_limits, "may_lose_records", lambda *_: True),

@@ -13,6 +13,11 @@ def test_a_seed_passes():
     assert run_seed(0).failure is None
 
 
+@pytest.mark.slow
+def test_a_prefix_is_deleted_while_a_restore_point_is_being_written():
+    assert run_seed(63697783).failure is None
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(

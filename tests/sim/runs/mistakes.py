@@ -224,8 +224,11 @@ def deleted_for_good(stage: TieredStage, go_on: GoOn) -> None:
     """Empty the prefix while the disks have all records, and go on under a new one as the status advises."""
     stage.sim.run(INTERVAL_SECONDS)
     require(_kept(stage).log.start == 0, "the run has offloaded too early")
-    stage.check.away |= stage.check.own_objects
-    stage.check.own_objects.clear()
+    # If a restore point that was being written survived, the cluster would repair the prefix and offload again.
+    while stage.check.own_objects:
+        stage.check.away |= stage.check.own_objects
+        stage.check.own_objects.clear()
+        stage.sim.run(SLACK_SECONDS)
     _keep_records(stage, go_on, is_loss=True)
     stage.check.url += "-anew"
     _restart_with(stage, stage.check.url, stage.sim.brokers)

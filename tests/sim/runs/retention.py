@@ -136,6 +136,7 @@ class Run:
         sim = self.sim
         if self.random.random() < 0.6:
             broker.kill()
+            self._cancel_reassignments_to(broker)
             self.counts["rebuilds"] += 1
         else:
             sim.wait(self._remove(broker), SECONDS_MAX)
@@ -148,6 +149,16 @@ class Run:
         while not is_empty():
             require(sim.now < deadline, f"a rebuild that fits does not end: {broker} keeps replicas")
             sim.run(1)
+
+    def _cancel_reassignments_to(self, broker: SimBroker) -> None:
+        """Follow the controller's advice. It does not change a manual reassignment whose target broker is down."""
+        for topic, index, view in list(self.states.state.partitions()):
+            move = view.reassignment
+            if move is not None and not move.planned and broker.id in set(move.target) - set(move.original):
+                try:
+                    self.sim.wait(self.sim.client.reassign(topic.name, index, None), SECONDS_MAX)
+                except KafkaError as error:
+                    require(error.code is ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, str(error))
 
     async def _remove(self, broker: SimBroker) -> None:
         while True:
