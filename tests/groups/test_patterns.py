@@ -55,6 +55,7 @@ def assert_as_re2(pattern, names):
     """Compare with RE2, and return our matches."""
     options, found = re2.Options(), matches(pattern, names)
     options.log_errors, options.never_capture = False, True
+    options.max_mem = 1 << 28  # Kafka's RE2/J has no memory limit
     try:
         regex = re2.compile(pattern.encode(), options)
     except re2.error as error:
@@ -104,6 +105,11 @@ def test_random_patterns_match_the_names_that_they_match_in_re2():
         telling += bool(found) and found != set(names)
 
     assert telling > ROUNDS / 4
+
+
+@pytest.mark.slow
+def test_a_pattern_beyond_the_default_memory_limit_of_re2_matches_as_in_re2():
+    assert {"<" + "A" * 712} == assert_as_re2(r"(<)\P{Ll}{712}|", ["a", "<" + "A" * 712])
 
 
 @pytest.mark.slow
