@@ -63,6 +63,16 @@ def test_a_small_producer_does_not_wait_long_behind_the_large_batches_of_a_follo
     assert overload.run_seed(37).failure is None
 
 
+@pytest.mark.long
+def test_a_follower_whose_disk_is_eight_percent_slower_catches_up_in_the_documented_time(monkeypatch):
+    unavailable_seconds = 14
+    monkeypatch.setattr(overload, "CATCH_UP_SECONDS_MAX", 11 * unavailable_seconds)
+
+    outcome = overload.run_seed(771812227)
+
+    assert (None, 1) == (outcome.failure, outcome.counts["producers slowed"])
+
+
 def test_a_follower_whose_flushes_take_about_as_long_as_the_leaders_stays_in_sync():
     outcome = overload.run_seed(105)
 
