@@ -151,10 +151,9 @@ class Run:
             sim.run(1)
 
     def _cancel_reassignments_to(self, broker: SimBroker) -> None:
-        """Follow the controller's advice. It does not change a manual reassignment whose target broker is down."""
+        """Cancel the manual reassignments that add a dead broker, because the controller never changes them."""
         for topic, index, view in list(self.states.state.partitions()):
-            move = view.reassignment
-            if move is not None and not move.planned and broker.id in set(move.target) - set(move.original):
+            if broker.id in view.adding and not view.reassignment.planned:
                 try:
                     self.sim.wait(self.sim.client.reassign(topic.name, index, None), SECONDS_MAX)
                 except KafkaError as error:
