@@ -3,12 +3,23 @@
 
 const { memberOps } = require('./members.js')
 
+const FENCED_LEADER_EPOCH = 74
+const RETRY_DELAY_MS = 200
+const RETRIES = 600 // two minutes, so that a broker can restart
+
 module.exports = (library, common, withAdmin, codeOf) => {
+  // The consumer refreshes an outdated leader epoch only after ListOffsets has used up its retries
+  // (docs/reference/client-bugs.md). Those retries cannot succeed, so they get no delay.
+  const retryDelay = (client, operation, attempt, retries, error) => (
+    operation === 'listOffsets' && codeOf(error) === FENCED_LEADER_EPOCH ? 0 : RETRY_DELAY_MS
+  )
+
   async function join (ask, notes) {
     const { Consumer } = await library
     const consumer = new Consumer({
       ...common(ask),
-      retries: true, // a broker may restart: for ever
+      retries: RETRIES,
+      retryDelay,
       groupId: ask.group,
       groupInstanceId: ask.instance_id ?? undefined,
       sessionTimeout: ask.session_ms,
