@@ -55,6 +55,8 @@ class KafkaPythonMember(Member):
                 pass
 
         self.consumer.subscribe([ask["topic"]], listener=Listener())
+        # Avoids the rejoin on first metadata, in which the consumer can hang (docs/reference/client-bugs.md).
+        self.consumer.partitions_for_topic(ask["topic"])
 
     def poll(self) -> list[list[int]]:
         polled = self.consumer.poll(timeout_ms=POLL_MS)
