@@ -26,6 +26,10 @@ pytestmark = pytest.mark.slow
 
 LIST = ("client", "list", "--interval", "1")
 BATCH = bytes(batch(b"x" * 100).view)
+# Large enough that a client is proposed a byte rate. A limit of request time can be too high to throttle it, because
+# the measured time includes any pause of the broker's process.
+LARGE_RECORD = b"x" * 10_000
+LARGE_BATCH = bytes(batch(LARGE_RECORD).view)
 ODD_IDS = ["app", "-x", "=ls", "a b'c\"", "$(exit 1);`id`!!", "\x1b[2J\n\t\\n'!", "é\u202e<b>", "x" * 256]
 UNNAMEABLE_IDS = [None, "", "*", "<default>", "nul\0", "y" * 257]
 
@@ -92,8 +96,8 @@ def busy_rows(cli, *options):
 
 def test_each_pasted_proposal_throttles_its_client(cli, broker, topic, nobody, monkeypatch, no_load_is_light):
     monkeypatch.setenv("KBROKER_BOOTSTRAP", nobody)
-    cli("produce", topic, "--partition", 1, "-b", broker.bootstrap_servers, stdin=b"record\n")
-    requests = dict.fromkeys(ODD_IDS, produce_request(topic, BATCH, acks=1))
+    cli("produce", topic, "--partition", 1, "-b", broker.bootstrap_servers, stdin=LARGE_RECORD + b"\n")
+    requests = dict.fromkeys(ODD_IDS, produce_request(topic, LARGE_BATCH, acks=1))
     requests |= {"reader": fetch_request(topic, partition=1), "curious": MetadataRequest(topics=None)}
     with sending(broker, requests) as throttled:
         rows = busy_rows(cli, "-b", broker.bootstrap_servers)
@@ -107,10 +111,9 @@ def test_each_pasted_proposal_throttles_its_client(cli, broker, topic, nobody, m
         eventually(lambda: set(throttled), "all are throttled", equals=set(requests))
 
 
-def test_a_client_id_that_no_command_can_name_is_throttled_by_the_default(
-    cli, broker, topic, no_load_is_light
-):
-    with sending(broker, dict.fromkeys(UNNAMEABLE_IDS, produce_request(topic, BATCH, acks=1))) as throttled:
+def test_a_client_id_that_no_command_can_name_is_throttled_by_the_default(cli, broker, topic):
+    requests = dict.fromkeys(UNNAMEABLE_IDS, produce_request(topic, LARGE_BATCH, acks=1))
+    with sending(broker, requests) as throttled:
         rows = {row["client_id"]: row for row in busy_rows(cli)}
         assert {"", "*", "<default>", "nul\0", "y" * 256 + "…"} == rows.keys()
         for row in rows.values():
