@@ -6,7 +6,7 @@ import math
 
 from bench.common import MB
 from bench.keyed import VALUE_BYTES
-from bench.page import request_costs
+from bench.page import request_costs, slow_core
 from bench.page.lines import Line
 from bench.page.plan import KBROKER
 from bench.page.result import Result
@@ -69,12 +69,12 @@ IDLE_FETCHES_PER_S, AUTO_COMMIT_S = 2, 5
 
 
 def capacities(result: Result) -> list[list[str]]:
-    """Return for each load the MB/s that a core carries, the disk's limit that they need, and the MB/s on a small disk."""
+    """Return for each load the MB/s on a slow core, the disk throughput that they need, and the MB/s on a small disk."""
     rows = []
     on_small_disk = _two_digits(SMALL_DISK_MIB_S * MIB / MB * PLANNED_SHARE / WRITES_PER_BYTE)
     for line in CAPACITIES:
         if isinstance(full := result.median(KBROKER, line.key), float):
-            planned = _two_digits(full * PLANNED_SHARE)
+            planned = _planned_mb_s(result, full)
             figures = planned, _disk_limit(planned), min(planned, on_small_disk)
             rows.append([line.name, *(f"{each:,g}" for each in figures)])
     return rows
@@ -83,12 +83,21 @@ def capacities(result: Result) -> list[list[str]]:
 def on_gke(result: Result) -> list[list[str]]:
     """Return for each load its resources, the disk's limits, the smallest disk with those, and the space for a day."""
     rows = []
+    # The CPU and the disk writes of the heaviest load so far, for each configuration.
+    lighter: dict[str, tuple[float, float]] = {}
     for line, rate in GKE_LOADS:
         full, cpu, writes = (result.median(KBROKER, line.key + each) for each in ("", "_cpu", "_writes"))
         if not (isinstance(cpu, float) and isinstance(writes, float)):
             continue
-        mb_s = rate * VALUE_BYTES / MB or _two_digits(float(full or 0) * PLANNED_SHARE)
-        # At half of full speed batches are smaller, so CPU and writes do not halve.
+        if rate:
+            mb_s, cpu = rate * VALUE_BYTES / MB, cpu * slow_core.factor(result)
+        else:
+            # At half of full speed batches are smaller, so CPU and writes do not halve.
+            mb_s = _planned_mb_s(result, float(full or 0))
+        # Full speed has the largest batches, so it can need less of both than a lighter load does.
+        configuration = line.key.partition("_")[0]
+        cpu_min, writes_min = lighter.get(configuration, (0, 0))
+        cpu, writes = lighter[configuration] = max(cpu, cpu_min), max(writes, writes_min)
         cores, writes_limit = math.ceil(cpu / 100 / PLANNED_SHARE), _two_digits(writes / PLANNED_SHARE)
         gib_min = max(
             GKE_GIB_MIN,
@@ -136,11 +145,11 @@ def estimates(result: Result) -> list[list[str]]:
 
 
 def on_autopilot(result: Result) -> list[list[str]]:
-    """Return for each light load whether Autopilot's CPU limit is enough, the CPU used, and the CPU to request."""
+    """Return for each light load whether Autopilot's limit is enough, the CPU on a slow core, and the CPU to request."""
     rows = []
     for line in GKE_LIGHT_LOADS:
         if isinstance(percent := result.median(KBROKER, f"{line.key}_cpu"), float):
-            used = round(10 * percent)
+            used = round(10 * percent * slow_core.factor(result))
             needed = AUTOPILOT_MILLICORES * math.ceil(used / PLANNED_SHARE / AUTOPILOT_MILLICORES)
             overloaded = request_costs.is_overloaded(result, line.key)
             if used >= AUTOPILOT_MILLICORES:
@@ -153,6 +162,10 @@ def on_autopilot(result: Result) -> list[list[str]]:
                 [line.name, verdict, *("at least " * overloaded + f"{each}m" for each in (used, needed))]
             )
     return rows
+
+
+def _planned_mb_s(result: Result, full_mb_s: float) -> float:
+    return _two_digits(full_mb_s * PLANNED_SHARE / slow_core.factor(result))
 
 
 def _disk_limit(mb_s: float) -> float:

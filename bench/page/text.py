@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from bench.page import lines, request_costs, sizing
+from bench.page import lines, request_costs, sizing, slow_core
 from bench.page.lines import Line
 from bench.page.plan import DEFAULTS, KAFKA, KAFKA_SYNCED, KBROKER, UNCOMPILED, UNSYNCED, VARIANTS
 from bench.page.result import NO_RESULT, Result
@@ -29,13 +29,10 @@ _BRACKETS = (
 
 
 def filled(page: str, result: Result) -> str:
-    """Return the page with its blocks regenerated. A run without many small clients leaves their blocks unchanged."""
+    """Return the page with its blocks regenerated."""
     found = blocks(result)
-    kept = () if has_services(result) else service_blocks(result)
 
     def block(match: re.Match[str]) -> str:
-        if match[1] in kept:
-            return match[0]
         if match[1] not in found:
             raise ValueError(f"there is no block {match[1]}. Choose from {', '.join(found)}")
         content = f"\n{found[match[1]]}\n\n" if found[match[1]] else ""
@@ -57,6 +54,7 @@ def blocks(result: Result) -> dict[str, str]:
         "summary": _paragraphs(_warning(result), _synced(result, _BRACKETS), _summary(result)),
         "distance": _distance(result),
         "many-brokers": _many_brokers(result),
+        "slow-core": _slow_core(result),
         "capacities": _capacities(result),
         "costs": _costs(result),
         "gke": _gke(result),
@@ -67,19 +65,8 @@ def blocks(result: Result) -> dict[str, str]:
     }
 
 
-def has_services(result: Result) -> bool:
-    """Tell whether the run has attempted any row with many small clients."""
-    return any(result.median(KBROKER, row.total_cpu_key) is not None for row in SERVICE_ROWS)
-
-
 def service_blocks(result: Result) -> dict[str, str]:
     """Return the blocks about many small clients."""
-    autopilot = [
-        "load on three brokers",
-        f"a limit of {sizing.AUTOPILOT_MILLICORES}m",
-        "CPU of the busiest broker",
-        "CPU to request",
-    ]
     return {
         "services": _compared(lines.SERVICES, result),
         "service-details": _service_details(result),
@@ -89,7 +76,7 @@ def service_blocks(result: Result) -> dict[str, str]:
         "request-estimates": _table(
             ["CPU cores", "estimated", "measured"], sizing.estimates(result), words=1
         ),
-        "gke-clients": _table(autopilot, sizing.on_autopilot(result), words=2),
+        "gke-clients": _gke_clients(result),
     }
 
 
@@ -192,9 +179,18 @@ def _summary(result: Result) -> str:
     )
 
 
+def _slow_core(result: Result) -> str:
+    """Say how the benchmark's machine compares with the slow core."""
+    return (
+        f"A *slow core* in this manual is one virtual CPU of a {slow_core.PROCESSOR}. For the same load, plan for a "
+        f"slow core to need **{slow_core.factor(result):g} times** as much CPU as was measured on "
+        f"[the benchmark's machine](reference/performance.md#method), which has {result.method.cpu}."
+    )
+
+
 def _capacities(result: Result) -> str:
     small_disk = f"maximum on a {sizing.SMALL_DISK_MIB_S} MiB/s disk"
-    headings = ["MB/s", "maximum per core", "disk throughput to provision", small_disk]
+    headings = ["MB/s", "maximum on a slow core", "disk throughput to provision", small_disk]
     return _table(headings, sizing.capacities(result), words=1)
 
 
@@ -262,15 +258,18 @@ def _request_example(result: Result) -> str:
     ]
     cores = request_costs.cores_for(rates, costs)
     with_auto_commit = request_costs.cores_for(rates._replace(commit=consumers / sizing.AUTO_COMMIT_S), costs)
+    factor = slow_core.factor(result)
+    reserved = cores / brokers * factor / sizing.PLANNED_SHARE
     return _paragraphs(
         f"For example, your services write {rate} records per second to {brokers} brokers, one record per request. "
         f"Each topic is read by {groups} groups. There are {consumers} consumers in total, which commit after each poll.",
         _table(["request", "requests per second", "µs per request", "cores"], table, words=1),
-        f"The cluster uses about {cores:.2f} cores, or {cores / brokers:.2f} per broker. "
+        f"On the benchmark's machine, the cluster uses about {cores:.2f} cores, or {cores / brokers:.2f} per broker. "
+        f"For [slow cores](#processor-speed), multiply that by {factor:g}. "
         f"To leave {100 * (1 - sizing.PLANNED_SHARE):.0f} % of the CPU as headroom, "
-        f"reserve at least {cores / brokers / sizing.PLANNED_SHARE:.1f} cores for each broker. "
+        f"reserve at least {reserved:.1f} slow cores for each broker. "
         f"If the consumers commit every {sizing.AUTO_COMMIT_S} seconds instead, "
-        f"the cluster uses about {with_auto_commit:.2f} cores.",
+        f"the total falls from {cores:.2f} to about {with_auto_commit:.2f} cores.",
     )
 
 
@@ -283,6 +282,21 @@ def _gke(result: Result) -> str:
         "disk space per day",
     ]
     return _table(headings, sizing.on_gke(result), words=3)
+
+
+def _gke_clients(result: Result) -> str:
+    headings = [
+        "load on three brokers",
+        f"a limit of {sizing.AUTOPILOT_MILLICORES}m",
+        "estimated CPU of the busiest broker",
+        "CPU to request",
+    ]
+    overloaded = any(request_costs.is_overloaded(result, line.key) for line in sizing.GKE_LIGHT_LOADS)
+    return _paragraphs(
+        _table(headings, sizing.on_autopilot(result), words=2),
+        'A figure with "at least" is only a lower bound, because that load used up the CPU of the '
+        "benchmark's machine." * overloaded,
+    )
 
 
 def _method(result: Result) -> str:

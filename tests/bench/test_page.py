@@ -16,7 +16,7 @@ from bench.common import Bench
 from bench.metrics import BY_KEY
 from bench.options import options
 from bench.page import __main__ as command
-from bench.page import chart, lines, plan, request_costs, run, sizing, text
+from bench.page import chart, lines, plan, request_costs, run, sizing, slow_core, text
 from bench.page.result import NO_RESULT, Method, Result
 from bench.service_rows import ONE, THREE
 
@@ -454,11 +454,11 @@ def test_no_request_costs_are_published_from_unusable_rows(changed):
 
 
 def test_the_worked_example_adds_up_the_requests_on_three_brokers():
-    example = text.blocks(WHOLE)["request-example"]
+    example = text.blocks(result_with({}, service_figures()))["request-example"]
 
     assert "= 1,040 | 200 | 0.21 |" in example
     assert "about 0.69 cores, or 0.23 per broker" in example
-    assert "at least 0.5 cores" in example
+    assert "at least 0.5 slow cores" in example
     assert example.endswith("about 0.45 cores.")
 
 
@@ -495,12 +495,13 @@ def test_an_overloaded_row_is_not_used_for_sizing():
 
     assert NO_RESULT in text.blocks(result)["request-costs"]
     assert rows(result, "gke-clients")[0].endswith("| unknown | at least 100m | at least 250m |")
+    assert "only a lower bound" in rows(result, "gke-clients")[-1]
 
 
-def test_only_a_run_with_many_small_clients_replaces_their_blocks():
+def test_a_run_without_many_small_clients_does_not_keep_the_figures_of_an_earlier_run():
     page = "<!--bench:request-costs-->\nold\n<!--/bench-->"
 
-    assert page == text.filled(page, result_with({}, {"produce": 100}))
+    assert "\nold\n" not in text.filled(page, result_with({}, {"produce": 100}))
     assert "| Produce | 300 | 600 |" in text.filled(page, WHOLE)
 
 
@@ -509,6 +510,58 @@ def test_printing_the_service_tables_changes_no_file(clone, capsys):
 
     assert "| Produce | 300 | 600 |" in capsys.readouterr().out
     assert not (clone / command.STORED).exists()
+
+
+# -- slow cores
+
+
+def kafka_on_a_faster_core(times):
+    return {key: cpu / times for key, cpu in slow_core.KAFKA_CPU.items()}
+
+
+@pytest.mark.parametrize(
+    "kafka, factor",
+    [
+        (kafka_on_a_faster_core(2.46), 2.5),
+        (kafka_on_a_faster_core(2) | {"fetch_cpu": 0.001, "produce_cpu": 0}, 2),
+        (kafka_on_a_faster_core(0.5), 1),
+        ({}, 1),
+    ],
+    ids=["faster machine", "outliers", "slower machine", "run without Kafka"],
+)
+def test_the_factor_of_a_slow_core_comes_from_kafkas_cpu_usage(kafka, factor):
+    result = result_with(kafka, kafka_on_a_faster_core(10))
+
+    assert f"**{factor:g} times**" in text.blocks(result)["slow-core"]
+
+
+@pytest.mark.parametrize("block", ["capacities", "gke", "gke-clients"])
+def test_a_faster_benchmark_machine_does_not_change_the_recommendations(block):
+    def on_machine(times):
+        rates = {"produce": 240, "deployed3_full": 32}
+        cpus = {"keyed1_wide_cpu": 54, "services_three-300_cpu": 24}
+        fixed = {"deployed3_full_cpu": 45, "deployed3_full_writes": 400, "keyed1_wide_writes": 1500}
+        figures = {key: rates[key] * times for key in rates} | {key: cpus[key] / times for key in cpus}
+        return result_with(kafka_on_a_faster_core(times), figures | fixed)
+
+    assert [] != rows(on_machine(1), block) == rows(on_machine(3), block)
+
+
+def test_the_worked_example_reserves_slow_cores():
+    example = text.blocks(result_with(kafka_on_a_faster_core(3), service_figures()))["request-example"]
+
+    assert "0.23 per broker. For [slow cores](#processor-speed), multiply that by 3." in example
+    assert "at least 1.4 slow cores" in example
+
+
+def test_a_heavier_load_on_gke_gets_at_least_the_resources_of_a_lighter_one_with_the_same_configuration():
+    other = {"keyed1_wide_cpu": 140, "keyed1_wide_writes": 2000}
+    lighter = {"deployed3_10k_cpu": 60, "deployed3_10k_writes": 1200}
+    heavier = {"deployed3_full": 40, "deployed3_full_cpu": 45, "deployed3_full_writes": 700}
+
+    last = rows(result_with({}, other | lighter | heavier), "gke")[-1]
+
+    assert last.startswith("| 20 MB/s, same configuration | 2 and 4 GiB | 80 MB/s, 2,400 IOPS |")
 
 
 # -- the chart
@@ -536,8 +589,7 @@ def test_the_manual_has_the_figures_of_the_stored_run_which_is_whole_and_no_tria
 
     assert [] == [name for name, content in files.items() if content != (command.ROOT / name).read_text()]
     assert [] == result.method.trial
-    keys = [line.key for line in COMPARED if text.has_services(result) or not line.key.startswith("services")]
-    assert min(len(result.rounds(broker, key)) for key in keys for broker in plan.DEFAULTS) >= 3
+    assert min(len(result.rounds(broker, line.key)) for line in COMPARED for broker in plan.DEFAULTS) >= 3
     assert [] == [
         name for name in command.PAGES if NO_RESULT in files[name] or text.NOT_MEASURED in files[name]
     ]
