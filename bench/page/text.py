@@ -260,14 +260,17 @@ def _request_example(result: Result) -> str:
     with_auto_commit = request_costs.cores_for(rates._replace(commit=consumers / sizing.AUTO_COMMIT_S), costs)
     factor = slow_core.factor(result)
     reserved = cores / brokers * factor / sizing.PLANNED_SHARE
+    # A run of only the `services` case has no factor, so its example applies to the machine that ran it.
+    scaling, unit = "", "cores"
+    if factor > 1:
+        scaling, unit = f"For [slow cores](#processor-speed), multiply that by {factor:g}. ", "slow cores"
     return _paragraphs(
         f"For example, your services write {rate} records per second to {brokers} brokers, one record per request. "
         f"Each topic is read by {groups} groups. There are {consumers} consumers in total, which commit after each poll.",
         _table(["request", "requests per second", "µs per request", "cores"], table, words=1),
         f"On the benchmark's machine, the cluster uses about {cores:.2f} cores, or {cores / brokers:.2f} per broker. "
-        f"For [slow cores](#processor-speed), multiply that by {factor:g}. "
-        f"To leave {100 * (1 - sizing.PLANNED_SHARE):.0f} % of the CPU as headroom, "
-        f"reserve at least {reserved:.1f} slow cores for each broker. "
+        f"{scaling}To leave {100 * (1 - sizing.PLANNED_SHARE):.0f} % of the CPU as headroom, "
+        f"reserve at least {reserved:.1f} {unit} for each broker. "
         f"If the consumers commit every {sizing.AUTO_COMMIT_S} seconds instead, "
         f"the total falls from {cores:.2f} to about {with_auto_commit:.2f} cores.",
     )

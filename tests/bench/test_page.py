@@ -458,7 +458,8 @@ def test_the_worked_example_adds_up_the_requests_on_three_brokers():
 
     assert "= 1,040 | 200 | 0.21 |" in example
     assert "about 0.69 cores, or 0.23 per broker" in example
-    assert "at least 0.5 slow cores" in example
+    assert "at least 0.5 cores" in example
+    assert "slow" not in example
     assert example.endswith("about 0.45 cores.")
 
 
