@@ -7,7 +7,7 @@ result    what the run leaves; docs/reference/performance.json is the one that t
 lines     the rows of the tables, and how a figure stands against Kafka's
 sizing    the rows of the sizing tables
 request_costs  the CPU cost of each request type, for the sizing page
-slow_core  how much slower the core is for which the sizing tables plan
+slow_core  the factor that converts measured CPU usage to a slow cloud core
 text      the generated blocks of the pages
 chart     docs/reference/performance.svg
 """

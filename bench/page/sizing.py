@@ -94,7 +94,7 @@ def on_gke(result: Result) -> list[list[str]]:
         else:
             # At half of full speed batches are smaller, so CPU and writes do not halve.
             mb_s = _planned_mb_s(result, float(full or 0))
-        # Full speed has the largest batches, so it can need less of both than a lighter load does.
+        # Full speed has the largest batches, so it can need less CPU and fewer writes than a lighter load.
         configuration = line.key.partition("_")[0]
         cpu_min, writes_min = lighter.get(configuration, (0, 0))
         cpu, writes = lighter[configuration] = max(cpu, cpu_min), max(writes, writes_min)

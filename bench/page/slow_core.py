@@ -1,6 +1,6 @@
 """Compares a core of the benchmark's machine with a slow cloud core, for which the manual makes its recommendations.
 
-The machines that have run this benchmark differ by a factor of about 2.5 per core. A recommendation that came directly
+One cloud processor can be two or three times as fast per core as another. A recommendation that came directly
 from a fast machine would give a user on a slow one too little CPU, and users often cannot choose their processor.
 
 The comparison uses Apache Kafka's CPU usage, because that does not change when kbroker gets faster or slower. The
