@@ -276,7 +276,12 @@ def _service_details(result: Result) -> str:
         ]
         if any(cells):
             table.append([row.title, *cells])
-    return _table(["kbroker", "total CPU, % of a core", *columns.values()], table, words=1)
+    overloaded = [f'"{row.title}"' for row in SERVICE_ROWS if request_costs.is_overloaded(result, row.key)]
+    return _paragraphs(
+        _table(["kbroker", "total CPU, % of a core", *columns.values()], table, words=1),
+        f"The benchmark's machine was overloaded in {' and in '.join(overloaded)}. Under overload, the CPU usage "
+        "is only a lower bound, and the latency is mostly queueing time." * bool(overloaded),
+    )
 
 
 def _request_method(result: Result) -> str:

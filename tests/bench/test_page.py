@@ -579,6 +579,15 @@ def test_an_overloaded_row_is_not_used_for_sizing():
     assert "only a lower bound" in rows(result, "gke-clients")[-1]
 
 
+@pytest.mark.parametrize("median_ms, named", [(8, False), (50, True)])
+def test_the_details_of_many_small_clients_name_an_overloaded_row(median_ms, named):
+    result = result_with({}, {"services_three-300_cpu": 10, "services_three-300_p50": median_ms})
+
+    assert named == (
+        'overloaded in "three brokers, 300 records/s".' in text.blocks(result)["service-details"]
+    )
+
+
 def test_a_run_without_many_small_clients_does_not_keep_the_figures_of_an_earlier_run():
     page = "<!--bench:request-costs-->\nold\n<!--/bench-->"
 
