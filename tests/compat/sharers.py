@@ -28,8 +28,11 @@ class Sharers(ExitStack):
         self.callback(self.names.remove, name)
 
     def poll(self, **verdicts):
-        """Let all consumers poll once, side by side. Records are accepted unless `verdicts` names their value."""
-        at = self.queue.at
+        """Let all consumers poll once, concurrently, and return the number of records that they received.
+
+        Records are accepted unless `verdicts` names their value.
+        """
+        at, received_before = self.queue.at, len(self.got)
         polls = {
             name: self.client.begin("share_poll", at, sharer=name, verdicts=verdicts) for name in self.names
         }
@@ -37,6 +40,7 @@ class Sharers(ExitStack):
             records = poll.result(CALL_LIMIT_S)["records"]
             self.got += map(tuple, records)
             self.served.update([name] if records else ())
+        return len(self.got) - received_before
 
     def work_until_done(self, **verdicts):
         def look():

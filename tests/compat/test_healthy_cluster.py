@@ -228,6 +228,10 @@ def test_clients_do_not_notice_that_followers_are_moved(clients, helper):
         until("all transactions are committed", lambda: Counter(values(at, "transactions")), committed)
         for member in members:
             until("each record is read once", member.look, sorted(places(1, 0, len(sent))), member)
+        # The share consumer is slower than the producers, so its backlog grows with the duration of the moves.
+        # The time limit therefore applies to each step of progress, and not to the whole backlog.
+        while len(sharers.got) < len(sent):
+            eventually(sharers.poll, "the share consumer to receive more records")
         sharers.work_until_done()
         assert Counter((value, 1) for value in sent) == Counter(sharers.got)
         found = errors(cluster) - before
