@@ -10,9 +10,11 @@ from kbroker.protocol.records import build_batch, record
 from tests.sim import damaged, replicated
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.checks.replicas import ReplicaCheck
+from tests.sim.client import records_in
 from tests.sim.cluster import SimCluster
-from tests.sim.runs.repairs import Repairs
+from tests.sim.runs.repairs import Repairs, is_complete
 from tests.support.long import long_except
+from tests.support.raw_client import fetch_request
 
 
 def test_a_power_cut_at_a_roll_leaves_no_hole_in_a_compacted_log():
@@ -467,3 +469,38 @@ def test_a_kill_without_fsync_keeps_the_leader_epoch_of_a_partly_deleted_batch(l
         assert [b"kept", *later] == sim.wait(sim.client.values("t"))
         assert [] == sim[1].lines("log damaged")
         assert [(0, 2)] == replicated.replica(sim[1]).log.epochs.pairs[:1]
+
+
+def test_a_follower_never_serves_a_hole_that_a_power_cut_left_in_a_compacted_log():
+    options = {
+        "kbroker.fsync.before.ack": "false",
+        "log.initial.task.delay.ms": "0",
+        "log.flush.offset.checkpoint.interval.ms": "1000",
+    }
+    values = [letter * 300 for letter in (b"a", b"b", b"c")]  # each fills a segment
+    with SimCluster(3, options=options) as sim:
+        replicas, follower = ReplicaCheck(sim), sim[1]
+        sim.start()
+        replicated.create(sim, internal_segment_bytes=400, cleanup_policy="compact")
+        for value in values:
+            replicated.write(sim, value, key=value[:1])
+        sim.run(3)
+        # The kernel has written back the checkpoints and all segments except the second.
+        follower.kill()
+        follower.disk.open(f"/data/t-0/{1:020}.log").truncate(0)
+        follower.disk.write_back_all()
+
+        follower.start()
+        sim.until(lambda: follower.serving and follower.lines("log damaged"))
+        read = []
+        while not is_complete(follower):
+            response = sim.wait(sim.client.ask(follower, fetch_request("t", 1, max_wait_ms=0), 12))
+            part = response.responses[0].partitions[0]
+            read.append(part.error_code or records_in(part.records)[0].value)
+        assert ErrorCode.NOT_LEADER_OR_FOLLOWER == read[0]
+        assert set(read) <= {ErrorCode.NOT_LEADER_OR_FOLLOWER, values[1]}
+        replicated.write(sim, b"later", key=b"d")
+        replicated.move_leadership(sim, "t", [0], to=follower)
+
+        assert [*values, b"later"] == sim.wait(sim.client.values("t"))
+        replicas.check_whole_logs()

@@ -90,6 +90,8 @@ class ReplicaCheck:
             led = partition.leader_epoch if partition.is_leader else -1
             if partition.high_watermark == watermark and led == epoch:
                 continue
+            if _awaits_repair(partition):
+                continue  # `_seen` is not advanced, so these offsets are checked if the replica ever serves them
             self._seen[partition] = (partition.high_watermark, led)
             if partition.is_leader and led != epoch:
                 self._check_new_leader(broker, partition)
@@ -200,6 +202,12 @@ class ReplicaCheck:
         topic = newest and newest.state.topics_by_id.get(partition.topic_id)
         replicas = topic.partitions[partition.tp.partition].replicas if topic else ()
         return len(set(holders) & set(replicas)) > len(replicas) // 2
+
+
+def _awaits_repair(partition: Partition) -> bool:
+    """Tell whether a replica has reported damage, and follows outside the ISR, where it serves no consumer."""
+    following = partition.following
+    return following is not None and not following.in_sync and partition.log.health.is_damaged(partition.tp)
 
 
 def _key(partition: Partition) -> tuple[str, int]:
