@@ -492,8 +492,9 @@ def test_a_follower_never_serves_a_hole_that_a_power_cut_left_in_a_compacted_log
 
         follower.start()
         sim.until(lambda: follower.serving and follower.lines("log damaged"))
-        read = []
+        read, deadline = [], sim.scheduler.now + 60
         while not is_complete(follower):
+            assert sim.scheduler.now < deadline, "the repair has not ended"
             response = sim.wait(sim.client.ask(follower, fetch_request("t", 1, max_wait_ms=0), 12))
             part = response.responses[0].partitions[0]
             read.append(part.error_code or records_in(part.records)[0].value)
