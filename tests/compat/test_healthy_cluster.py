@@ -12,11 +12,12 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from kbroker.testing import Cluster, leaders
+from kbroker.testing import Cluster, FaultyBroker, leaders
 from tests.compat.driver import CALL_LIMIT_S, Record
 from tests.compat.group import Member, places, until, write
 from tests.compat.sharers import Sharers
@@ -236,6 +237,37 @@ def test_clients_do_not_notice_that_followers_are_moved(clients, helper):
         assert Counter((value, 1) for value in sent) == Counter(sharers.got)
         found = errors(cluster) - before
         # @platformatic/kafka 2.15 does not advance its fetch session's epoch after a response with
-        # UNKNOWN_LEADER_EPOCH, so each such response can cause one rejected Fetch.
+        # UNKNOWN_LEADER_EPOCH, so each such response can cause one rejected Fetch. The next test shows this.
         found -= Counter({("Fetch", "INVALID_FETCH_SESSION_EPOCH"): found["Fetch", "UNKNOWN_LEADER_EPOCH"]})
         assert {} == without(ALWAYS_ALLOWED | ALLOWED_DURING_MOVES, found)
+
+
+@pytest.mark.parametrize(
+    "client, later_errors",
+    [("platformatic", ["INVALID_FETCH_SESSION_EPOCH"]), ("java", [])],
+    indirect=["client"],
+)
+def test_a_fetch_session_after_unknown_leader_epoch(client, helper, later_errors):
+    """@platformatic/kafka repeats its session epoch and recovers with a new session. The Java consumer advances it.
+
+    If a later version of @platformatic/kafka advances the epoch too, remove the exception from the test above.
+    """
+    # FaultyBroker disables fetch sessions by default.
+    with FaultyBroker({"max.incremental.fetch.session.cache.slots": 10}) as broker:
+        at = Endpoint(broker.bootstrap_servers)
+        broker.create_topic("jobs", 1)
+        write(helper, at, "jobs", 1, 1)
+        member = Member(client, at, client.name, "jobs")
+        until("the first record is read", member.places, places(1, 0, 1), member)
+
+        # An incremental Fetch lists the partition, and can get its error, only after the fetch offset has changed.
+        broker.error("Fetch", "UNKNOWN_LEADER_EPOCH", carried_out=True, topic="jobs")
+        write(helper, at, "jobs", 1, 1)
+        refused = broker.wait_for("Fetch", where=lambda each: each.error)
+        write(helper, at, "jobs", 1, 1)
+        until("each record is read once", member.places, places(1, 0, 3), member)
+        member.leave()
+
+        assert 0 != refused.request.session_id
+        found = [each.error for each in broker.requests("Fetch") if each.error]
+        assert ["UNKNOWN_LEADER_EPOCH", *later_errors] == found
