@@ -80,15 +80,25 @@ def main() -> int:
         more += UNSYNCED_WORK * (given.unsynced > 0) + idle.WORK * (given.idle > 0)
     if given.unsynced >= 1 and not given.backup:
         kinds = tuple(kind for kind in kinds if kind not in NEED_FSYNC)
-    passed = report(outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0, more=more)
+    passed = report(
+        outcomes, tuple(dict.fromkeys(kinds)), staying=staying > 0, more=more, replayed=given.seed is not None
+    )
     print(f"{'passed' if passed else 'FAILED'} in {time.monotonic() - began:.0f} s")
     return 0 if passed else 1
 
 
 def report(
-    outcomes: Sequence[Outcome], kinds: Sequence[str], *, staying: bool = True, more: Sequence[str] = ()
+    outcomes: Sequence[Outcome],
+    kinds: Sequence[str],
+    *,
+    staying: bool = True,
+    more: Sequence[str] = (),
+    replayed: bool = False,
 ) -> bool:
-    """Print the sums of all runs. Return whether none has failed, and no kind of fault or work is missing."""
+    """Print the sums of all runs. Return whether none has failed, and no kind of fault or work is missing.
+
+    `replayed` means that the run has already printed its log, so the command that repeats a failure is omitted.
+    """
     counts = sum((each.counts for each in outcomes), Counter())
     stayed = [f"staying {kind}" for kind in kinds if staying and kind in STAYING]
     damaged = [
@@ -109,7 +119,7 @@ def report(
     hours, steps = sum(each.seconds for each in outcomes) / 3600, sum(each.steps for each in outcomes)
     failed = [each.seed for each in outcomes if each.failure]
     print(f"seeds: {len(outcomes):,}, failed: {len(failed)}, simulated hours: {hours:.2f}, events: {steps:,}")
-    if failed:
+    if failed and not replayed:
         command = shlex.join([sys.executable, "-m", "tests.sim", *sys.argv[1:], "--seed", str(failed[0])])
         print(f"To repeat the first failure with its log, run: {command}")
     if missing:

@@ -5,12 +5,13 @@ import re
 import subprocess
 import sys
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
-from tests.sim.__main__ import COVERING_SEEDS_MIN, report
+from tests.sim.__main__ import COVERING_SEEDS_MIN, main, report
 from tests.sim.defects import planted
 from tests.sim.faults.kinds import GROUPS, KINDS, kinds_named
 from tests.sim.runs.run import IDLE_SHARE, UNSYNCED_SHARE, WORK, Outcome, has_mode, run_seed
@@ -111,3 +112,18 @@ def test_runs_fail_if_one_kind_of_fault_never_took_effect(capsys):
 
     assert not report(outcomes, KINDS)
     assert "never happened: pause" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("option, hints", [("--first", 1), ("--seed", 0)])
+def test_the_command_that_repeats_a_failure_is_printed_unless_it_is_running(option, hints, capsys):
+    failure = Outcome(7, 1.0, 1, Counter(), "", "a record was lost")
+    arguments = [option, "7", "--seeds", "1"]
+
+    with (
+        patch("sys.argv", ["tests.sim", *arguments]),
+        patch("tests.sim.__main__.run_seed", return_value=failure),
+        patch("tests.sim.__main__.ProcessPoolExecutor", lambda *_, **__: ThreadPoolExecutor(1)),
+    ):
+        assert 1 == main()
+
+    assert hints == capsys.readouterr().out.count(f"-m tests.sim {' '.join(arguments)} --seed 7\n")
