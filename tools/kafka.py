@@ -277,14 +277,17 @@ class Kafka:
             self.wait_until_serving()
 
     def wait_until_serving(self) -> None:
-        """Wait until all ports for clients accept. With an authorizer, Kafka opens them one after the other."""
-        ports = [self.port, self.tls_port, *(port for _, port in self._listeners.values())]
+        """Wait until all listeners accept connections. With an authorizer, Kafka opens them one after the other."""
+        # The ports are read from the file, because `config` may have replaced the listeners.
+        lines = self._server_properties.read_text().splitlines()
+        [listeners] = [line for line in lines if line.startswith("listeners=")]
+        ports = [int(listener.rpartition(":")[2]) for listener in listeners.split(",")]
         deadline = time.monotonic() + START_S_MAX
         while time.monotonic() < deadline:
             if self._process is not None and self._process.poll() is not None:
                 break
             with contextlib.suppress(OSError):
-                for port in filter(None, ports):
+                for port in ports:
                     socket.create_connection(("127.0.0.1", port), timeout=1).close()
                 return
             time.sleep(0.05)

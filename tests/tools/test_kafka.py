@@ -69,3 +69,21 @@ def test_a_port_where_somebody_else_listens_is_refused(tmp_path):
             kafka.Kafka(port=port, folder=tmp_path).start()
 
     assert [] == list(tmp_path.glob("*.properties"))
+
+
+def test_startup_waits_for_a_listener_that_only_the_config_names(tmp_path, monkeypatch):
+    monkeypatch.setattr(kafka, "install", lambda: None)
+    monkeypatch.setattr(kafka.Kafka, "_format", lambda _: None)
+    monkeypatch.setattr(kafka, "START_S_MAX", 0.2)
+    first, second = kafka.free_port(), kafka.free_port()
+    listeners = f"PLAINTEXT://127.0.0.1:{first},SASL_PLAINTEXT://127.0.0.1:{second}"
+    broker = kafka.Kafka(port=first, folder=tmp_path, config={"listeners": listeners})
+    broker.prepare()
+    (tmp_path / "kafka.log").touch()
+
+    with socket.create_server(("127.0.0.1", first)):
+        with pytest.raises(kafka.KafkaUnavailable, match="did not serve"):
+            broker.wait_until_serving()
+        monkeypatch.setattr(kafka, "START_S_MAX", 60)
+        with socket.create_server(("127.0.0.1", second)):
+            broker.wait_until_serving()
