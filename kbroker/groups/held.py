@@ -23,6 +23,11 @@ def is_within(owned: Mapping[K, Collection[int]], held: Mapping[K, Mapping[int, 
     return all(held.get(key, {}).keys() >= set(partitions) for key, partitions in owned.items())
 
 
+def owns_exactly(owned: Mapping[K, Collection[int]], held: Mapping[K, Mapping[int, int]]) -> bool:
+    """Return whether a member reports all of the `held` partitions as `owned`, and no others."""
+    return all(held.get(key, {}).keys() == set(owned.get(key, ())) for key in owned.keys() | held.keys())
+
+
 def owns_any(owned: Mapping[K, Collection[int]] | None, held: Mapping[K, Mapping[int, int]]) -> bool:
     """Return whether a member may still own any of the `held` partitions. Assume so if `owned` is None (not reported)."""
     if owned is None:

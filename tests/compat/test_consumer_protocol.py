@@ -9,8 +9,10 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from kbroker.protocol.messages.groups import ListGroupsRequest
+from kbroker.testing import FaultyBroker
+from kbroker.testing.faults.timeline import Request
 from tests.compat.driver import Client, Record
-from tests.compat.group import Member, offsets, places, settled, until, write
+from tests.compat.group import LIMIT_S, Member, offsets, places, settled, until, write
 from tests.compat.scenario import each_client
 from tests.compat.transactional import Transactional
 from tests.support.peers import Endpoint, Peer
@@ -72,6 +74,40 @@ def test_members_share_partitions_and_go_on_at_each_others_offsets(
     write(helper, at, topic, PARTITIONS, 5)
     read_all(helper, at, topic, 15, second)
     assert sorted(places(PARTITIONS, 0, 15)) == sorted(first.read + second.look())
+
+
+@each_consumer
+def test_a_rebalance_completes_although_the_response_with_the_revocation_is_late(
+    client: Client, helper: Client
+) -> None:
+    """librdkafka abandons a heartbeat after one heartbeat interval. It checks for such timeouts once per second."""
+    with FaultyBroker({"group.consumer.heartbeat.interval.ms": 200}) as broker:
+        at = Endpoint(broker.bootstrap_servers)
+        broker.create_topic("jobs", PARTITIONS)
+        write(helper, at, "jobs", PARTITIONS, 5)
+        first = NewMember(client, at, "jobs", "jobs")
+        read_all(helper, at, "jobs", 5, first)
+
+        delay = broker.delay("ConsumerGroupHeartbeat", 3, client_id=first.name, times=None)
+        second = NewMember(client, at, "jobs", "jobs")
+        broker.wait_for(
+            "ConsumerGroupHeartbeat", client_id=first.name, where=is_late_revocation, timeout=LIMIT_S
+        )
+        delay.cancel()
+
+        settled(helper, at, "jobs", PARTITIONS, [first, second])
+        write(helper, at, "jobs", PARTITIONS, 5)
+        read_all(helper, at, "jobs", 10, first, second)
+        assert (30, 10) == (len(first.look()), len(second.look()))
+        first.leave()
+        second.leave()
+
+
+def is_late_revocation(heartbeat: Request) -> bool:
+    """Return whether a heartbeat's response was delayed, and left the member with half of the partitions."""
+    assignment = heartbeat.response and heartbeat.response.assignment
+    kept = [len(topic.partitions) for topic in assignment.topic_partitions] if assignment else []
+    return heartbeat.fault is not None and kept == [PARTITIONS // 2]
 
 
 # franz-go 1.22 closes without naming its instance id, which Apache Kafka refuses too.

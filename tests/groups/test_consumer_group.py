@@ -63,6 +63,77 @@ def test_null_owned_partitions_do_not_acknowledge_a_revocation(house):
     assert (2, []) == (a.epoch, b.partitions)
 
 
+def lose_response(member, **fields):
+    """Send a heartbeat whose response never reaches the member, and return that response."""
+    known = member.epoch, member.assignment
+    answer = member.beat(**fields)
+    member.epoch, member.assignment = known
+    return answer
+
+
+@pytest.mark.parametrize("restart", [False, True])
+def test_a_revocation_is_resent_until_the_member_acknowledges_it(house, restart):
+    a = Consumer(house, "a").join()
+    Consumer(house, "b").join()
+    for _ in range(2):
+        lose_response(a)
+    if restart:
+        a.house = house.again(crash="none")
+
+    a.acknowledge()
+    assert (2, [0, 1, 2]) == (a.epoch, a.partitions)
+
+    assert [None, None] == [a.acknowledge().assignment, a.beat().assignment]
+
+
+@pytest.mark.parametrize("restart", [False, True])
+def test_released_partitions_are_resent_until_the_member_acknowledges_them(house, restart):
+    a, b = Consumer(house, "a").join(), Consumer(house, "b").join()
+    converge(a)
+    for _ in range(2):
+        lose_response(b)
+    if restart:
+        b.house = house.again(crash="none")
+
+    b.acknowledge()
+    assert (3, [3, 4, 5]) == (b.epoch, b.partitions)
+
+    assert [None, None] == [b.acknowledge().assignment, b.beat().assignment]
+
+
+def test_an_assignment_is_resent_to_a_member_that_repeats_its_previous_epoch(house):
+    a, b = Consumer(house, "a").join(), Consumer(house, "b").join()
+    converge(a, b)
+    b.beat(epoch=-1)
+    assert 4 == lose_response(a, owned=a.assignment).epoch
+
+    a.acknowledge()
+
+    assert (4, [0, 1, 2, 3, 4, 5], None) == (a.epoch, a.partitions, a.beat().assignment)
+
+
+def test_a_missed_assignment_is_resent_with_a_new_epoch_that_does_not_change_it(house):
+    a, b = Consumer(house, "a").join(), Consumer(house, "b").join()
+    converge(a)
+    lose_response(b)
+    Consumer(house, "c", topics=frozenset({"other"})).join()
+
+    b.beat()
+
+    assert (4, [3, 4, 5], None) == (b.epoch, b.partitions, b.beat().assignment)
+
+
+def test_a_member_that_leaves_without_acknowledging_its_assignment_is_forgotten(house):
+    a, _ = Consumer(house, "a").join(), Consumer(house, "b").join()
+    roster = house.groups.group("g")._state.roster
+    a.beat()
+    assert {"a"} == roster.unacknowledged
+
+    a.beat(epoch=-1)
+
+    assert set() == roster.unacknowledged
+
+
 def test_a_member_that_waits_for_partitions_is_told_a_short_interval(house):
     a, b = Consumer(house, "a").join(), Consumer(house, "b").join()
     assert WAITING_INTERVAL_MS == b.answers[-1].interval_ms

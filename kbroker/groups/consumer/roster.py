@@ -1,4 +1,7 @@
-"""`Roster`: tracks which partitions a consumer group's members hold, and counts their assignors and protocols."""
+"""`Roster`: tracks the partitions that a consumer group's members hold, and counts their assignors and protocols.
+
+It also tracks which members have not acknowledged a change to their partitions, because the change may need to be resent.
+"""
 
 from __future__ import annotations
 
@@ -7,14 +10,15 @@ from collections.abc import Iterable
 
 from kbroker.groups.consumer.events import Partitions
 from kbroker.groups.consumer.member import Member, reconcile
+from kbroker.groups.held import owns_exactly
 from kbroker.groups.indexes import Holders, count
 from kbroker.groups.target import Assignment
 
 
 class Roster:
-    """Indexes over a group's members, updated only by `change`. Counters that reach 0 are removed."""
+    """Indexes over a group's members. Call `change` for every change to a member. Counters that reach 0 are removed."""
 
-    __slots__ = ("_protocols", "assignors", "classic", "holders")
+    __slots__ = ("_protocols", "assignors", "classic", "holders", "unacknowledged")
 
     def __init__(self) -> None:
         # The number of members that use the classic protocol.
@@ -24,6 +28,9 @@ class Roster:
         # The partitions that are assigned or being revoked. A partition can have several holders only if the group was
         # loaded from a log with missing tombstones.
         self.holders: Holders[bytes] = Holders()
+        # The ids of members whose assignment changed without a new member epoch, and that have not reported the new
+        # assignment yet. The epoch in such a member's heartbeat does not show whether the member received the change.
+        self.unacknowledged: set[str] = set()
         self._protocols: Counter[str] = Counter()  # the number of classic members that support each protocol
 
     def change(self, before: Member | None, after: Member | None) -> None:
@@ -31,6 +38,17 @@ class Roster:
         for member, step in ((before, -1), (after, 1)):
             if member is not None:
                 self._count(member, step)
+        if after is not None and after.current.previous_epoch == after.current.epoch:
+            # Acknowledgments are not stored, so a member that is loaded from the log may have missed its last change.
+            if before is None or before.current.assigned != after.current.assigned:
+                self.unacknowledged.add(after.id)
+        elif before is not None:
+            self.unacknowledged.discard(before.id)
+
+    def acknowledge(self, member: Member, owned: Partitions) -> None:
+        """Record that a member has received its assignment, if `owned` is exactly that assignment."""
+        if member.id in self.unacknowledged and owns_exactly(owned, member.current.assigned):
+            self.unacknowledged.remove(member.id)
 
     def step(self, member: Member, epoch: int, wanted: Assignment, owned: Partitions | None) -> Member:
         """Return the member after one reconciliation step towards `wanted`, its target assignment at `epoch`."""
