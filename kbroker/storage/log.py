@@ -252,6 +252,7 @@ class PartitionLog(WrittenLog):
         self._start.open_at(verdict.start)
         self.lost = bool(verdict.losses)
         self.saved_to = found.trusted
+        self.derived.open_at(self.start, self.end)
         if found.checked:
             snapshots = yield from self.derived.recover(
                 found, min(found.trusted, log_saving.lasting_end(self))

@@ -505,3 +505,32 @@ def test_a_follower_never_serves_a_hole_that_a_power_cut_left_in_a_compacted_log
 
         assert [*values, b"later"] == sim.wait(sim.client.values("t"))
         replicas.check_whole_logs()
+
+
+@pytest.mark.parametrize("leader_has_the_epoch", [True, False])
+def test_a_follower_catches_up_after_a_power_cut_kept_the_epochs_of_lost_records(leader_has_the_epoch):
+    with SimCluster(3, options={"kbroker.fsync.before.ack": "false"}) as sim:
+        replicas, follower = ReplicaCheck(sim), sim[1]
+        sim.start()
+        replicated.create(sim)
+        replicated.write(sim, b"kept")
+        sim.stop(follower)
+        if not leader_has_the_epoch:
+            replicated.write(sim, b"in the first epoch")
+        replicated.move_leadership(sim, "t", [0], to=sim[2])
+        first = replicated.view(sim).leader_epoch
+        if leader_has_the_epoch:
+            replicated.write(sim, b"in the next epoch")
+        replicated.move_leadership(sim, "t", [0], to=sim[0])
+        second = replicated.view(sim).leader_epoch
+        replicated.write(sim, b"in the last epoch")
+        # The power cut undid a whole run of the follower, including the removal of its clean shutdown marker. The kernel
+        # had written back only the partition's epoch file.
+        follower.rewrite("t-0/leader-epoch-checkpoint", b"0\n3\n0 0\n%d 1\n%d 2\n" % (first, second))
+
+        sim.start(follower)
+
+        replicated.until_in_sync(sim)
+        assert replicated.stored(sim[0]) == replicated.stored(follower)
+        assert replicated.replica(sim[0]).log.epochs.pairs == replicated.replica(follower).log.epochs.pairs
+        replicas.check_whole_logs()

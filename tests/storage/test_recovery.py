@@ -229,6 +229,35 @@ def test_epochs_in_the_file_beyond_the_recovery_point_give_way_to_the_batches(di
     assert [(2, 0), (5, 3)] == log.epochs.pairs
 
 
+def test_epochs_in_the_file_beyond_the_log_end_are_ignored_after_a_clean_stop(disk: MemoryDisk) -> None:
+    broker, log = start(disk)
+    fill(broker, log, 3, epoch=2)
+    broker.directory.close()
+    path = "/data/orders-0/leader-epoch-checkpoint"
+    disk.find(path).data[:] = b"0\n3\n2 0\n3 3\n9 4\n"  # type: ignore[union-attr]
+
+    broker, log = start(disk)
+    assert [(2, 0)] == log.epochs.pairs
+
+    fill(broker, log, 3, epoch=2)
+    broker.directory.close()
+    assert b"0\n1\n2 0\n" == disk.read(path)
+
+
+def test_an_emptied_log_keeps_its_last_epoch_after_a_clean_stop(disk: MemoryDisk) -> None:
+    broker, log = start(disk)
+    fill(broker, log, 3, epoch=2)
+    log.roll()
+    broker.settle()
+    log.delete_before(3, lambda error: None)
+    broker.settle()
+    broker.directory.close()
+
+    _, log = start(disk)
+
+    assert (3, 3, [(2, 3)]) == (log.start, log.end, log.epochs.pairs)
+
+
 @pytest.mark.parametrize("content", [b"", b"garbage", b"0\n7\n0 0\n"])
 def test_an_unfit_epoch_file_is_replaced_by_what_the_batches_say(disk: MemoryDisk, content: bytes) -> None:
     broker, log = start(disk)

@@ -31,6 +31,7 @@ class DerivedState:
 
     __slots__ = (
         "_epochs",
+        "_epochs_below",
         "_folder",
         "_producers",
         "_segments",
@@ -44,6 +45,7 @@ class DerivedState:
         self._folder = folder
         self._segments = segments
         self._epochs: EpochCache | None = None
+        self._epochs_below = OFFSET_MAX  # only the epochs that begin below this offset are loaded
         self.last_epoch = -1  # leader epoch of the newest batch, valid once the epochs are loaded
         self._producers: ProducerStates | None = None
         self._snapshots: Snapshots | None = None
@@ -52,6 +54,15 @@ class DerivedState:
 
     # -- loading
 
+    def open_at(self, start: int, end: int) -> None:
+        """Record the log's offsets at startup, so that `epochs` ignores the epochs of batches that the log does not have.
+
+        Without fsync, a power cut can keep a newer epoch file and an older clean shutdown marker, and lose the batches
+        that were appended in between. Recovery then has no reason to check the log.
+        """
+        # A log whose records were all deleted keeps its last epoch, which then begins at `end`.
+        self._epochs_below = end if start < end else end + 1
+
     def epochs(self) -> EpochCache:
         """Return the leader epochs and their start offsets, loaded on first use."""
         epochs = self._epochs
@@ -59,7 +70,7 @@ class DerivedState:
             epochs = self._epochs = EpochCache([])
         elif epochs is None:
             loading = load_epochs(
-                self._folder.context.disk, self._folder.path, self._segments.all, OFFSET_MAX
+                self._folder.context.disk, self._folder.path, self._segments.all, self._epochs_below
             )
             epochs = self._epochs = run_now(loading)
             self.last_epoch = epochs.last
