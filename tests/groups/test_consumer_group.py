@@ -79,6 +79,7 @@ def test_a_revocation_is_resent_until_the_member_acknowledges_it(house, restart)
         lose_response(a)
     if restart:
         a.house = house.again(crash="none")
+        lose_response(a)
 
     a.acknowledge()
     assert (2, [0, 1, 2]) == (a.epoch, a.partitions)
@@ -99,6 +100,15 @@ def test_released_partitions_are_resent_until_the_member_acknowledges_them(house
     assert (3, [3, 4, 5]) == (b.epoch, b.partitions)
 
     assert [None, None] == [b.acknowledge().assignment, b.beat().assignment]
+
+
+def test_an_acknowledged_assignment_is_repeated_only_once_after_a_restart(house):
+    a, b = Consumer(house, "a").join(), Consumer(house, "b").join()
+    converge(a, b)
+
+    b.house = house.again(crash="none")
+
+    assert [b.assignment, None] == [b.beat().assignment, b.beat().assignment]
 
 
 def test_an_assignment_is_resent_to_a_member_that_repeats_its_previous_epoch(house):
@@ -127,11 +137,11 @@ def test_a_member_that_leaves_without_acknowledging_its_assignment_is_forgotten(
     a, _ = Consumer(house, "a").join(), Consumer(house, "b").join()
     roster = house.groups.group("g")._state.roster
     a.beat()
-    assert {"a"} == roster.unacknowledged
+    assert ["a"] == list(roster.resending)
 
     a.beat(epoch=-1)
 
-    assert set() == roster.unacknowledged
+    assert {} == roster.resending
 
 
 def test_a_member_that_waits_for_partitions_is_told_a_short_interval(house):

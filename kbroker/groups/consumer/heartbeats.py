@@ -24,9 +24,10 @@ def heartbeat(state: GroupState, request: ConsumerHeartbeat, now: Now) -> Consum
     if member.profile.pattern:
         state.match(member.profile.pattern, request.may_describe, now)
     state.update_target(now)
-    if request.owned is not None:
-        state.roster.acknowledge(member, request.owned)
-    must_send = _may_lack_assignment(state, member, request)
+    # Kafka resends an assignment only after a full request. However, librdkafka abandons a heartbeat after one heartbeat
+    # interval, and does not follow it with a full request. One slow response would then stall the rebalance.
+    may_have_missed = state.roster.take_resend(member, request.owned) or request.epoch != member.current.epoch
+    must_send = may_have_missed or request.is_full or request.epoch == JOIN_EPOCH
     before, member = member.current, state.reconcile(member, request.owned, now)
     state.members.renew_session(member, now)
     current = member.current
@@ -36,20 +37,6 @@ def heartbeat(state: GroupState, request: ConsumerHeartbeat, now: Now) -> Consum
     has_changed = current is not before and current.assigned != before.assigned
     assignment = current.assigned if must_send or has_changed else None
     return ConsumerHeartbeatResult(ErrorCode.NONE, None, member.id, current.epoch, interval_ms, assignment)
-
-
-def _may_lack_assignment(state: GroupState, member: Member, request: ConsumerHeartbeat) -> bool:
-    """Return whether the member is joining, or may have missed the response that carried its current assignment.
-
-    Kafka resends an assignment only after a full request. However, librdkafka abandons a heartbeat after one heartbeat
-    interval, and does not follow it with a full request. One slow response would then stall the rebalance.
-    """
-    return (
-        request.epoch == JOIN_EPOCH
-        or request.is_full
-        or request.epoch != member.current.epoch
-        or member.id in state.roster.unacknowledged
-    )
 
 
 def _join(state: GroupState, request: ConsumerHeartbeat, now: Now) -> Member:

@@ -7,18 +7,27 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from enum import Enum, auto
 
 from kbroker.groups.consumer.events import Partitions
 from kbroker.groups.consumer.member import Member, reconcile
 from kbroker.groups.held import owns_exactly
 from kbroker.groups.indexes import Holders, count
+from kbroker.groups.members import MemberState
 from kbroker.groups.target import Assignment
+
+
+class Resend(Enum):
+    """The heartbeat responses that repeat a member's assignment."""
+
+    ONCE = auto()
+    UNTIL_ACKNOWLEDGED = auto()
 
 
 class Roster:
     """Indexes over a group's members. Call `change` for every change to a member. Counters that reach 0 are removed."""
 
-    __slots__ = ("_protocols", "assignors", "classic", "holders", "unacknowledged")
+    __slots__ = ("_protocols", "assignors", "classic", "holders", "resending")
 
     def __init__(self) -> None:
         # The number of members that use the classic protocol.
@@ -28,9 +37,9 @@ class Roster:
         # The partitions that are assigned or being revoked. A partition can have several holders only if the group was
         # loaded from a log with missing tombstones.
         self.holders: Holders[bytes] = Holders()
-        # The ids of members whose assignment changed without a new member epoch, and that have not reported the new
+        # By id, the members whose assignment changed without a new member epoch, and that have not reported the new
         # assignment yet. The epoch in such a member's heartbeat does not show whether the member received the change.
-        self.unacknowledged: set[str] = set()
+        self.resending: dict[str, Resend] = {}
         self._protocols: Counter[str] = Counter()  # the number of classic members that support each protocol
 
     def change(self, before: Member | None, after: Member | None) -> None:
@@ -38,17 +47,26 @@ class Roster:
         for member, step in ((before, -1), (after, 1)):
             if member is not None:
                 self._count(member, step)
-        if after is not None and after.current.previous_epoch == after.current.epoch:
-            # Acknowledgments are not stored, so a member that is loaded from the log may have missed its last change.
-            if before is None or before.current.assigned != after.current.assigned:
-                self.unacknowledged.add(after.id)
-        elif before is not None:
-            self.unacknowledged.discard(before.id)
+        if after is None or after.current.previous_epoch != after.current.epoch:
+            if before is not None:
+                self.resending.pop(before.id, None)
+        elif before is None:
+            # Acknowledgments are not stored, so a member that is loaded from the log may have missed its last change. If
+            # it has already acknowledged that change, it will not do so again, so only a revocation waits for that.
+            is_revoking = after.current.state is MemberState.UNREVOKED
+            self.resending[after.id] = Resend.UNTIL_ACKNOWLEDGED if is_revoking else Resend.ONCE
+        elif before.current.assigned != after.current.assigned:
+            self.resending[after.id] = Resend.UNTIL_ACKNOWLEDGED
 
-    def acknowledge(self, member: Member, owned: Partitions) -> None:
-        """Record that a member has received its assignment, if `owned` is exactly that assignment."""
-        if member.id in self.unacknowledged and owns_exactly(owned, member.current.assigned):
-            self.unacknowledged.remove(member.id)
+    def take_resend(self, member: Member, owned: Partitions | None) -> bool:
+        """Process a heartbeat that reports `owned`, and return whether its response must repeat the assignment."""
+        resend = self.resending.get(member.id)
+        if resend is None:
+            return False
+        acknowledges = owned is not None and owns_exactly(owned, member.current.assigned)
+        if acknowledges or resend is Resend.ONCE:
+            del self.resending[member.id]
+        return not acknowledges
 
     def step(self, member: Member, epoch: int, wanted: Assignment, owned: Partitions | None) -> Member:
         """Return the member after one reconciliation step towards `wanted`, its target assignment at `epoch`."""
