@@ -109,7 +109,9 @@ def test_the_advice_removes_no_package_that_was_installed_with_a_tool_of_uv(
     (tmp_path / "pyvenv.cfg").write_text("home = /usr/bin\nuv = 0.9.0\n")
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
 
-    assert f"run `{build_prefix}uv pip install" in installing("registry")
+    advice = installing("registry", str(tmp_path / "kbroker.dist-info/direct_url.json"))
+
+    assert f"run `{build_prefix}uv pip install" in advice
 
 
 @pytest.fixture

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import threading
 from contextlib import contextmanager
@@ -12,6 +13,7 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from kbroker.errors import ErrorCode, StartError
+from kbroker.extras import installing
 from kbroker.protocol import compression
 from kbroker.protocol.records import build_batch, record
 from kbroker.tracing import spans
@@ -199,5 +201,5 @@ def test_traces_without_the_extra_stop_the_start_with_the_command_that_installs_
     monkeypatch.delitem(sys.modules, "kbroker.tracing.export", raising=False)
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.resources", None)
 
-    with pytest.raises(StartError, match=r"pip install (-e )?'\.\[tracing\]'"), traced(collector):
+    with pytest.raises(StartError, match=re.escape(installing("tracing"))), traced(collector):
         pass
