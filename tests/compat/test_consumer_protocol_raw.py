@@ -27,12 +27,15 @@ def stable_pair(scene, **first):
     return a, b
 
 
-def test_partitions_move_to_a_new_member_once_their_owner_has_given_them_up(scene):
+def test_partitions_move_to_a_new_member_once_their_owner_has_given_them_up(scene, consumer_peer):
     a, b = RawConsumer(scene, "a").join(), RawConsumer(scene, "b").join()
     assert (2, 6, 3, 0) == (a.epoch, len(a.partitions), b.epoch, len(b.partitions))
 
-    assert (2, 3) == (a.beat().member_epoch, len(a.partitions))
-    assert (2, None, None) == (a.beat().member_epoch, a.beat().assignment, b.beat().assignment)
+    revocation = a.beat()
+    assert (2, 3) == (revocation.member_epoch, len(a.partitions))
+    # Only kbroker repeats a revocation until it is acknowledged. See docs/reference/differences.md.
+    repeated = None if consumer_peer.name == "kafka" else revocation.assignment
+    assert (2, repeated, None) == (a.beat().member_epoch, a.beat().assignment, b.beat().assignment)
     described = scene.describe()
     held = {each.member_id: each.assignment.topic_partitions for each in described.members}
     assert (6, []) == (len(held["a"][0].partitions), held["b"]), "partitions count until they are given up"
