@@ -46,7 +46,7 @@ def members(clients: _Clients, helper: Client, peer: Peer, topic: str) -> dict[s
     ids=["stop", "kill"],
 )
 def test_members_go_on_when_the_broker_comes_back(
-    end: Callable[[Peer], None], members: dict[str, Member], helper: Client, peer: Peer
+    end: Callable[[Peer], None], members: dict[str, Member], helper: Client, peer: Peer, peer_kind: str
 ) -> None:
     mark = peer.proxy.mark()
 
@@ -62,7 +62,11 @@ def test_members_go_on_when_the_broker_comes_back(
     joined = {request.client_id for request in peer.proxy.since(mark) if request.api_key == JOIN_GROUP}
     assert JOIN_AGAIN >= {member.client.name for member in members.values() if member.name in joined}
     for member in members.values():
-        assert 20 == len(member.read), f"{member.client}: nothing is read twice"
+        if (peer_kind, member.client.name) == ("cluster", "platformatic"):
+            # A cluster restart moves leaders, and this client can then deliver new records twice (see test_elections.py).
+            assert 10 == sum(offset < 5 for _, offset in member.read), "committed records are not read again"
+        else:
+            assert 20 == len(member.read), f"{member.client}: nothing is read twice"
         member.leave()
 
 
