@@ -312,3 +312,10 @@ def test_a_change_inside_a_reference_is_found():
     assert [
         "Money.cents: the field 1 is double for the reader, and int64 for the writer (FIELD_SCALAR_KIND_CHANGED)"
     ] == [str(each) for each in incompatibilities(reader=new, writer=old)]
+
+
+def test_a_reserved_name_that_is_not_utf8_is_sorted_with_the_other_names():
+    parsed = parse("PROTOBUF", r'syntax = "proto3"; message M { reserved "\377", "old", "b"; }')
+
+    assert r'reserved "b", "old", "\377";' in parsed.normalized_text
+    assert parsed.identity == parse("PROTOBUF", parsed.normalized_text).identity

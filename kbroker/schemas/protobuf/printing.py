@@ -214,7 +214,12 @@ class _Printer:
         return f" [{', '.join(every)}]" if every else ""
 
     def _sorted(self, values: Iterable[Any]) -> list[Any]:
-        return sorted(values) if self._normalize else list(values)
+        return sorted(values, key=_sort_key) if self._normalize else list(values)
+
+
+def _sort_key(value: Any) -> Any:
+    # The protobuf library returns a name that is not valid UTF-8 as bytes. Encoding keeps the order of the other names.
+    return value.encode() if isinstance(value, str) else value
 
 
 def _pseudo_options(field: Field) -> Iterator[str]:
