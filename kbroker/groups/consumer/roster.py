@@ -18,7 +18,7 @@ from kbroker.groups.target import Assignment
 
 
 class Resend(Enum):
-    """The heartbeat responses that repeat a member's assignment."""
+    """For how long heartbeat responses repeat a member's assignment."""
 
     ONCE = auto()
     UNTIL_ACKNOWLEDGED = auto()
@@ -47,15 +47,23 @@ class Roster:
         for member, step in ((before, -1), (after, 1)):
             if member is not None:
                 self._count(member, step)
-        if after is None or after.current.previous_epoch != after.current.epoch:
-            if before is not None:
-                self.resending.pop(before.id, None)
+        if after is not None:
+            self._plan_resend(before, after)
+        elif before is not None:
+            self.resending.pop(before.id, None)
+
+    def _plan_resend(self, before: Member | None, after: Member) -> None:
+        """Decide whether heartbeat responses must repeat the assignment of a member that was added or changed."""
+        current = after.current
+        if current.previous_epoch != current.epoch:
+            # The epoch in the member's next heartbeat shows whether the member received this change.
+            self.resending.pop(after.id, None)
         elif before is None:
-            # Acknowledgments are not stored, so a member that is loaded from the log may have missed its last change. If
-            # it has already acknowledged that change, it will not do so again, so only a revocation waits for that.
-            is_revoking = after.current.state is MemberState.UNREVOKED
+            # The member was loaded from the log, which does not store acknowledgments. A member that is revoking
+            # partitions still has to acknowledge that. Any other member may never report its assignment again.
+            is_revoking = current.state is MemberState.UNREVOKED
             self.resending[after.id] = Resend.UNTIL_ACKNOWLEDGED if is_revoking else Resend.ONCE
-        elif before.current.assigned != after.current.assigned:
+        elif before.current.assigned != current.assigned:
             self.resending[after.id] = Resend.UNTIL_ACKNOWLEDGED
 
     def take_resend(self, member: Member, owned: Partitions | None) -> bool:
