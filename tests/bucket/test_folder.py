@@ -1,15 +1,14 @@
 """A folder as a bucket, and the URLs of all buckets."""
 
 import os
-import re
 
 import pytest
 
+from kbroker import is_compiled
 from kbroker.bucket import folder, opening
 from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.store import BucketRefused
 from kbroker.config.bucket_url import parse_bucket_url
-from kbroker.extras import installing
 from tests.support.bucket_contract import check_contract
 from tests.support.memory_bucket import MemoryBucket
 
@@ -69,7 +68,10 @@ def test_a_file_that_a_crash_left_unfinished_is_not_listed_and_goes_with_a_later
 def test_a_cloud_without_its_library_names_the_extra(monkeypatch):
     monkeypatch.setattr(opening, "find_spec", lambda name: None)
 
-    with pytest.raises(BucketRefused, match=re.escape(installing("bucket"))):
+    # The compiled build is installed from a wheel, and the sources from the clone.
+    package = r"'kbroker\[bucket\] @ file:.*\.whl'" if is_compiled() else r"(-e )?'\.\[bucket\]'"
+
+    with pytest.raises(BucketRefused, match=f"pip install {package}"):
         open_bucket(parse_bucket_url("gs://backups/prod"))
 
 

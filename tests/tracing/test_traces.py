@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 import threading
 from contextlib import contextmanager
@@ -12,8 +11,8 @@ from random import Random
 import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
+from kbroker import is_compiled
 from kbroker.errors import ErrorCode, StartError
-from kbroker.extras import installing
 from kbroker.protocol import compression
 from kbroker.protocol.records import build_batch, record
 from kbroker.tracing import spans
@@ -201,5 +200,8 @@ def test_traces_without_the_extra_stop_the_start_with_the_command_that_installs_
     monkeypatch.delitem(sys.modules, "kbroker.tracing.export", raising=False)
     monkeypatch.setitem(sys.modules, "opentelemetry.sdk.resources", None)
 
-    with pytest.raises(StartError, match=re.escape(installing("tracing"))), traced(collector):
+    # The compiled build is installed from a wheel, and the sources from the clone.
+    package = r"'kbroker\[tracing\] @ file:.*\.whl'" if is_compiled() else r"(-e )?'\.\[tracing\]'"
+
+    with pytest.raises(StartError, match=f"pip install {package}"), traced(collector):
         pass
