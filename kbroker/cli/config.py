@@ -25,7 +25,6 @@ from kbroker.cli.output import (
     printable_lines,
     prints,
 )
-from kbroker.cli.questions import Question
 from kbroker.client.config_sources import SOURCES
 
 if TYPE_CHECKING:
@@ -251,7 +250,7 @@ async def change(
             # Validate first, so that the user is not warned about a change that the broker would reject.
             await alter(validate_only=True)
         # `job_losses` say that a share group will discard its failed records once its dead-letter topic is unset. They
-        # get no prompt, because scripts rely on unsetting that config without confirmation.
+        # get no prompt, because the change deletes no record and can be undone.
         _warn([*found.warnings, *found.job_losses])
         if adds_partitions:
             confirm_more_partitions(session, name)
@@ -276,10 +275,7 @@ def confirm_losses(session: Session, losses: Iterable[str]) -> None:
 
 def confirm_more_partitions(session: Session, topics: str) -> None:
     """Ask before partitions are added, since they cannot be removed."""
-    session.confirm(
-        f"permanently add partitions to {topics}, which changes how keys map to partitions?",
-        Question.WHEN_TYPED,
-    )
+    session.confirm(f"permanently add partitions to {topics}, which changes how keys map to partitions?")
 
 
 async def must_be_known(cluster: Cluster, resource: int, name: str, keys: Iterable[str]) -> None:

@@ -6,8 +6,7 @@ a program leaves its children in its own group, or does not give them the termin
 
 Two kinds of unattended jobs use job control too: CI agents that run their steps in a shell on a terminal, and the init
 process of a container. They are recognized by the variable CI and by the parent's name. Checking for parent id 1 would
-not work, because a person's shell in a container is often process 1. Neither exception applies if stdin is redirected, so
-that a typed `echo n | kbroker topic delete` never deletes.
+not work, because a person's shell in a container is often process 1.
 """
 
 from __future__ import annotations
@@ -19,14 +18,15 @@ _INIT_NAMES = (b"tini", b"docker-init")
 
 
 def is_typed_at_prompt() -> bool:
-    """Tell whether a person has typed this command at a shell's prompt."""
+    """Tell whether an interactive shell started this command, as it does when a person types it."""
     # A replaced stdin means that a program, such as pytest, is running the command in-process.
     if sys.stdin is not sys.__stdin__:
         return False
-    return _is_foreground_job() and not (os.isatty(0) and _is_unattended())
+    return _is_foreground_job()
 
 
-def _is_unattended() -> bool:
+def is_unattended() -> bool:
+    """Tell whether a CI agent or a container's init process runs this command."""
     if os.environ.get("CI", "").lower() in ("true", "1", "yes"):
         return True
     try:

@@ -1,15 +1,16 @@
 """Decides whether a command asks before a change, refuses it, or goes ahead. `confirm` in `common.py` acts on that.
 
 A person who types an irreversible command is asked to confirm it. If that command is part of a pipeline, it refuses and
-suggests --yes, because the pipe may hide the warnings or supply the answer. Scripts must behave as in earlier releases,
-so their behavior depends on the kind of question:
+suggests --yes, because the pipe may hide the warnings or supply the answer. A wrapper such as `uv run` makes a typed
+command look like a script, so a script on a terminal is asked too. The details depend on the kind of question:
 
     kind of question    typed    typed, with    script on      script, only stdin    any other
                                  a pipe         a terminal     on a terminal         script
     ON_TERMINAL         ask      refuse         ask            proceed               proceed
-    WHEN_TYPED          ask      refuse         proceed        proceed               proceed
     ALWAYS              ask      refuse         ask            ask                   refuse
     REVERSIBLE          ask      proceed        ask            proceed               proceed
+
+An unattended job (see `prompt.py`) counts as a script with only stdin on a terminal, because nobody reads its output.
 
 With --yes every command proceeds. Invariant: a typed command makes no irreversible change without a yes.
 """
@@ -26,7 +27,6 @@ class Question(Enum):
     """The kinds of confirmation prompts, which differ in how they treat scripts and pipes (see the module's table)."""
 
     ON_TERMINAL = auto()
-    WHEN_TYPED = auto()  # never asks a script, for commands that were released without a prompt
     ALWAYS = auto()
     REVERSIBLE = auto()
 
@@ -51,7 +51,6 @@ class Action(Enum):
 
 _ACTIONS = {
     Question.ON_TERMINAL: (Action.ASK, Action.REFUSE, Action.ASK, Action.PROCEED, Action.PROCEED),
-    Question.WHEN_TYPED: (Action.ASK, Action.REFUSE, Action.PROCEED, Action.PROCEED, Action.PROCEED),
     Question.ALWAYS: (Action.ASK, Action.REFUSE, Action.ASK, Action.ASK, Action.REFUSE),
     Question.REVERSIBLE: (Action.ASK, Action.PROCEED, Action.ASK, Action.PROCEED, Action.PROCEED),
 }
@@ -66,6 +65,9 @@ def find_caller() -> Caller:
     """Return the way in which this process was started."""
     has_input = sys.stdin is not None and sys.stdin.isatty()
     is_on_terminal = has_input and sys.stdout.isatty()
+    # An unattended job must have a terminal as stdin, so that a typed `echo n | kbroker topic delete` never deletes.
+    if has_input and prompt.is_unattended():
+        return Caller.SCRIPT_WITH_TERMINAL_INPUT
     if prompt.is_typed_at_prompt():
         return Caller.TYPED if is_on_terminal else Caller.TYPED_WITH_PIPE
     if is_on_terminal:

@@ -11,7 +11,6 @@ from kbroker.cli.arguments import group_argument
 from kbroker.cli.common import Failure, Session, remote, yes_option
 from kbroker.cli.help_layout import Command
 from kbroker.cli.output import NUMBER, PROSE, Column, Table, json_field, printable, prints
-from kbroker.cli.questions import Question
 from kbroker.sizes import counted
 from kbroker.times import parse_time
 
@@ -135,9 +134,7 @@ async def resend(session: Session, group: str, execute: bool, **chosen: Any) -> 
         run = Run(cluster, group, Choice(**chosen), now_ms=_now_ms)
         report = run.report
         if execute:
-            session.confirm(
-                f"resend the failed jobs of {group} to all consumers of their topics?", Question.WHEN_TYPED
-            )
+            session.confirm(f"resend the failed jobs of {group} to all consumers of their topics?")
             try:
                 with Progress("sending") as progress:
                     await run.send(on_round=lambda: progress.tell(counted(report.sent, "job")))

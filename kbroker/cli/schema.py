@@ -27,7 +27,6 @@ from kbroker.cli.output import (
     prints,
     styled,
 )
-from kbroker.cli.questions import Question
 from kbroker.cli.registry_option import registry_option, required_registry, target_of
 from kbroker.client.errors import RegistryRefusal
 
@@ -390,7 +389,7 @@ async def id_floor(session: Session, registry: Registry, number: int | None) -> 
     from kbroker.client.schemas.registry import NO_ROUTE
 
     if number is not None:
-        session.confirm(f"permanently skip all unused schema ids up to {number}?", Question.WHEN_TYPED)
+        session.confirm(f"permanently skip all unused schema ids up to {number}?")
     try:
         found = await registry.id_floor(number)
     except RegistryRefusal as error:

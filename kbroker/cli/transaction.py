@@ -21,7 +21,6 @@ from kbroker.cli.output import (
     printable,
     prints,
 )
-from kbroker.cli.questions import Action, Question, action_for
 from kbroker.client import transactions
 from kbroker.client.cluster import Cluster
 from kbroker.client.commands import ClusterCommands
@@ -273,10 +272,9 @@ async def _abort_by_id(session: Session, transactional_id: str) -> None:
         if found.state != transactions.ONGOING:
             raise Failure(f"{transactional_id!r} has no transaction to abort. Its state is {found.state}")
         session.confirm(
-            f"discard the records of the open transaction of {transactional_id}, and fence its producer?",
-            Question.WHEN_TYPED,
+            f"discard the records of the open transaction of {transactional_id}, and fence its producer?"
         )
-        if _asks(session):
+        if session.will_ask:
             now = await transactions.describe_transaction(cluster, transactional_id)
             if _identity(now) != _identity(found):
                 raise Failure(
@@ -293,10 +291,10 @@ async def _abort_in_partition(session: Session, place: Place, start_offset: int,
     async with session.cluster() as cluster:
         found = await _abortable(cluster, place, start_offset, force=force)
         where = f"offset {start_offset} of {found.topic}-{found.partition}"
-        session.confirm(f"discard the records of the transaction at {where}?", Question.WHEN_TYPED)
+        session.confirm(f"discard the records of the transaction at {where}?")
         # Check again after the prompt. An abort marker identifies only the producer, which may have begun another
         # transaction meanwhile.
-        if _asks(session):
+        if session.will_ask:
             found = await _abortable(cluster, place, start_offset, force=force)
         await write_abort_marker(
             cluster,
@@ -306,10 +304,6 @@ async def _abort_in_partition(session: Session, place: Place, start_offset: int,
             coordinator_epoch=found.coordinator_epoch,
         )
     session.done(f"aborted the transaction of producer {found.producer_id} at {where}", found._asdict())
-
-
-def _asks(session: Session) -> bool:
-    return action_for(Question.WHEN_TYPED, yes=session.yes) is Action.ASK
 
 
 def _identity(found: transactions.Transaction) -> tuple[str, int, int, int | None]:

@@ -116,8 +116,8 @@ def nobody():
 
 @pytest.fixture
 def environment(broker):
-    """For verbs as processes."""
-    return {**os.environ, "KBROKER_BOOTSTRAP": broker.bootstrap_servers}
+    """The environment of commands that run as processes. CI is cleared, because it turns off confirmation prompts."""
+    return {**os.environ, "KBROKER_BOOTSTRAP": broker.bootstrap_servers, "CI": ""}
 
 
 @pytest.fixture

@@ -27,12 +27,17 @@ def asked(process, *args):
             *args, stdin=theirs, stdout=theirs, stderr=theirs, preexec_fn=lambda: own_terminal(theirs)
         )
         os.close(theirs)
-        seen = b""
-        while b"[y/N]: " not in seen:
-            seen += read_some(ours)
-        yield one, ours, seen.decode()
+        yield one, ours, read_question(ours)
     finally:
         os.close(ours)
+
+
+def read_question(fd):
+    """Return what is printed up to the end of the next question."""
+    seen = b""
+    while b"[y/N]: " not in seen:
+        seen += read_some(fd)
+    return seen.decode()
 
 
 def own_terminal(fd):
@@ -166,6 +171,10 @@ def test_a_shorter_retention_is_asked_about_with_both_durations_and_the_records_
     (file := tmp_path / "cluster.json").write_text(json.dumps({"format": 1, "topics": [entry]}))
 
     with asked(process, *line.format(topic=topic, file=file).split()) as (one, terminal, screen):
+        if not line.startswith("config"):
+            assert "permanently add partitions" in screen
+            os.write(terminal, b"y\n")
+            screen = read_question(terminal).removeprefix("y\r\n")
         os.write(terminal, typed)
 
         assert code == ended(one, terminal)

@@ -21,9 +21,10 @@ KBROKER = shlex.join([sys.executable, "-P", "-m", "kbroker"])
 def in_shell(environment, tmp_path):
     """Run a command line in a shell on a terminal. Return the text that it writes to the file `shown`."""
 
-    def run(shell, line, ci=""):
+    def run(shell, line, ci="", typed=b""):
         ours, its = os.openpty()
         with open(ours, "rb"), open(its, "rb"):
+            os.write(ours, typed)
             subprocess.run(
                 [*shell, "-c", line],
                 stdin=its,
@@ -75,6 +76,15 @@ def test_an_unattended_job_proceeds_but_a_piped_answer_is_refused(
 
     assert (("0", False) if is_deleted else ("1", True)) == (shown.split()[-1], "Pass --yes" in shown)
     assert is_deleted == (topic not in broker.topics())
+
+
+@pytest.mark.parametrize(("ci", "partitions"), [("", 3), ("true", 4)], ids=["wrapper", "unattended"])
+def test_a_script_on_a_terminal_is_asked_unless_it_is_unattended(in_shell, cli, topic, ci, partitions):
+    line = f"{KBROKER} topic alter {topic} --partitions 4 2> shown; true"
+
+    shown = in_shell(SCRIPT, line, ci, typed=b"n\n")
+
+    assert (partitions, not ci) == (len(cli("topic", "describe", topic).rows), "[y/N]" in shown)
 
 
 @pytest.mark.parametrize("then", [(SCRIPT,), (PROMPT, "--yes")], ids=["script", "yes"])

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 COMMIT = "group reset-offsets NAME --topic NAME --to 0 --execute"
 RETENTION = "config get topic NAME retention.ms"
 # For each command: the commands that prepare it, and last the one that shows its effect. Without any, its result does.
-ASKING_SCRIPTS = {
+COMMANDS = {
     "topic delete NAME": ["topic list"],
     "topic delete-records NAME --before end": ["topic describe NAME"],
     "topic alter NAME -c retention.ms=1h": [RETENTION],
@@ -36,8 +36,6 @@ ASKING_SCRIPTS = {
     "schema delete NAME": ["schema register NAME text.avsc", "schema list"],
     "mirror promote --force --topic NAME-copy": ["config get topic NAME-copy"],
     "profile delete NAME": ["profile create NAME -b localhost:1", "profile list"],
-}
-ASKING_ONLY_PEOPLE = {
     "topic alter NAME --partitions 4": ["topic describe NAME"],
     "import wider.yaml --alter-existing": ["topic describe NAME"],
     "transaction abort --topic NAME -p 0 --start-offset 1": [],
@@ -48,7 +46,6 @@ ASKING_ONLY_PEOPLE = {
     "cluster accept-loss NAME": [],
     "cluster elect-leaders NAME --unclean": [],
 }
-COMMANDS = ASKING_SCRIPTS | ASKING_ONLY_PEOPLE
 
 
 @pytest.fixture(scope="module")
@@ -109,7 +106,9 @@ def command(request, broker, registry, topic, tmp_path, monkeypatch):
         pytest.param("script with terminal input", marks=pytest.mark.long),
     ],
 )
-def test_a_typed_command_needs_a_yes_and_a_script_ends_as_released(cli, command, topic, monkeypatch, consent):
+def test_a_command_needs_a_yes_unless_a_script_runs_it_off_a_terminal(
+    cli, command, topic, monkeypatch, consent
+):
     def run(line, caller=Caller.SCRIPT, *, agrees=False, code=None):
         monkeypatch.setattr(questions, "find_caller", lambda: caller)
         monkeypatch.setattr(common, "agrees", lambda question: asked.append(question) or agrees)
@@ -129,7 +128,7 @@ def test_a_typed_command_needs_a_yes_and_a_script_ends_as_released(cli, command,
         "answer": (Caller.TYPED, "", True),
         "--yes": (Caller.TYPED_WITH_PIPE, "--yes", False),
         "script": (Caller.SCRIPT, "", False),
-        "script on a terminal": (Caller.SCRIPT_ON_TERMINAL, "", command in ASKING_SCRIPTS),
+        "script on a terminal": (Caller.SCRIPT_ON_TERMINAL, "", True),
         "script with terminal input": (Caller.SCRIPT_WITH_TERMINAL_INPUT, "", False),
     }[consent]
     done = run(f"{command} {flag}", caller, agrees=True, code=0)

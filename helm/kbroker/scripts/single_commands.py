@@ -5,6 +5,8 @@ from typing import Any
 
 from commands import attempt, kbroker, run
 
+from kbroker import cli
+
 RESOURCE_FLAGS = {"topic": "--topic", "group": "--group", "transactionalId": "--transactional-id"}
 
 
@@ -44,7 +46,11 @@ def create(topic: dict[str, Any]) -> str:
 def update(topic: dict[str, Any], now: dict[str, Any]) -> str:
     """Set configs and add partitions. The broker refuses fewer partitions."""
     options = differences(topic, now)
-    return kbroker("topic", "alter", topic["name"], *options) if options else f"{topic['name']} exists\n"
+    if not options:
+        return f"{topic['name']} exists\n"
+    if "apply" in cli.VERBS:  # older images may not have --yes
+        options.append("--yes")
+    return kbroker("topic", "alter", topic["name"], *options)
 
 
 def differences(topic: dict[str, Any], now: dict[str, Any]) -> list[str]:

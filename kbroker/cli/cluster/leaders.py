@@ -7,7 +7,6 @@ import click
 from kbroker.cli.arguments import topics_argument
 from kbroker.cli.common import Failure, Session, remote, yes_option
 from kbroker.cli.help_layout import Command
-from kbroker.cli.questions import Question
 
 
 @click.command("elect-leaders", cls=Command)
@@ -39,8 +38,7 @@ async def elect_leaders(session: Session, topics: tuple[str, ...], unclean: bool
         if unclean:
             session.confirm(
                 f"elect unclean leaders in {', '.join(topics) or 'all topics'}, and lose any records that "
-                "the new leaders do not have?",
-                Question.WHEN_TYPED,
+                "the new leaders do not have?"
             )
         results = await elect(cluster, list(dict.fromkeys(topics)), unclean=unclean)
     errors = {f"{topic}-{index}": error for (topic, index), error in sorted(results.items())}

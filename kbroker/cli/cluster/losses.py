@@ -32,7 +32,7 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
 
     accepted: list[str] = []
     async with session.cluster() as cluster:
-        needs_answer = action_for(Question.WHEN_TYPED, yes=session.yes) is not Action.PROCEED
+        needs_answer = action_for(Question.ON_TERMINAL, yes=session.yes) is not Action.PROCEED
         if needs_answer and not any(
             each.topic in topics or not topics for each in await lost_partitions(cluster)
         ):
@@ -41,8 +41,7 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
         else:
             session.confirm(
                 f"accept the data loss in {', '.join(topics) or 'all topics'}, and stop showing the "
-                "restore commands?",
-                Question.WHEN_TYPED,
+                "restore commands?"
             )
             accepted = await maintenance.accept_loss(cluster, list(topics))
     said = f"accepted the loss in {some(accepted)}" if accepted else "there is no loss to accept"

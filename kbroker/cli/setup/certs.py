@@ -201,7 +201,7 @@ def revoke(name: str, folder: Path, yes: bool) -> None:
         confirm(
             f"the CA in {folder}",
             f"permanently revoke all certificates of {name}?",
-            Question.WHEN_TYPED,
+            Question.ON_TERMINAL,
             yes=yes,
         )
         count = store.revoke(name)
