@@ -286,8 +286,10 @@ class BrokerOptions:
         "num.partitions", INT, 1, at_least=1, doc="Default number of partitions for new topics."
     )
     default_replication_factor: int = option(
-        "default.replication.factor", INT, 1, doc="Default replication factor for new topics."
-    )
+        "default.replication.factor", INT, 1,
+        doc="Default replication factor for new topics. If it is not set, new topics get three replicas once "
+        "the cluster has three brokers.",
+    )  # fmt: skip
     kbroker_default_replication_factor_max: int | None = option(
         "kbroker.default.replication.factor.max", INT, None, at_least=1,
         doc="An alternative to default.replication.factor. A new topic gets as many replicas as the "

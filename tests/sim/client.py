@@ -195,7 +195,7 @@ class SimClient:
         self,
         name: str,
         partitions: int = 1,
-        replication_factor: int = -1,
+        replication_factor: int = 1,
         *,
         replicas: Sequence[Sequence[int]] = (),
         config: dict[str, str] | None = None,
@@ -205,7 +205,7 @@ class SimClient:
         topic = topics.CreatableTopic(
             name=name,
             num_partitions=-1 if replicas else partitions,
-            replication_factor=replication_factor,
+            replication_factor=-1 if replicas else replication_factor,
             assignments=[
                 topics.CreatableReplicaAssignment(partition_index=index, broker_ids=list(ids))
                 for index, ids in enumerate(replicas)

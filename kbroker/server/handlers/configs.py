@@ -40,6 +40,7 @@ from kbroker.protocol.messages.configs import (
 )
 from kbroker.security.acls import CLUSTER_NAME, Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.default_factor import DEFAULT_FACTOR_OPTION, default_factor
 from kbroker.server.handlers.loggers import LevelChange, checked_levels, logger_rows
 from kbroker.server.handlers.proposals import catch_up_if_allowed, proposed_in_slices
 from kbroker.server.handlers.shared import reason, topic_rows
@@ -176,7 +177,17 @@ class _Rows:
         if name == ALL_BROKERS:
             return self._rows((kind, name, keys), keys, lambda: describe_all_brokers(settings))
         _check_broker(self._services, name)
-        return self._rows((kind, name, keys), keys, lambda: describe_broker(settings))
+        return self._rows((kind, name, keys), keys, lambda: self._with_factor(describe_broker(settings)))
+
+    def _with_factor(self, rows: list[ConfigRow]) -> list[ConfigRow]:
+        """Report the replication factor that a new topic would get, because tools copy it into their requests."""
+        factor = str(default_factor(self._services))
+        return [
+            row._replace(value=factor, synonyms=[each._replace(value=factor) for each in row.synonyms])
+            if row.name == DEFAULT_FACTOR_OPTION and row.is_default
+            else row
+            for row in rows
+        ]
 
     def _of_group_or_subscription(
         self, kind: int, name: str, keys: tuple[str, ...]

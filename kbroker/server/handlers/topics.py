@@ -39,6 +39,7 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.default_factor import default_factor
 from kbroker.server.handlers.proposals import (
     catch_up_if_allowed,
     proposed,
@@ -283,23 +284,13 @@ def _place(services: Services, partitions: int, factor: int) -> list[Replicas]:
     if partitions == DEFAULT:
         partitions = services.settings.num_partitions
     if factor == DEFAULT:
-        factor = _default_factor(services)
+        factor = default_factor(services)
     if partitions <= 0:
         raise KafkaError(
             ErrorCode.INVALID_PARTITIONS,
             "Number of partitions must be larger than 0, or -1 for the broker's default.",
         )
     return _spread(services, partitions, factor)
-
-
-def _default_factor(services: Services) -> int:
-    most = services.settings.kbroker_default_replication_factor_max
-    if most is None:
-        return services.settings.default_replication_factor
-    # Count voters that have not registered yet, so that a new cluster's first topics get all their replicas.
-    state = services.cluster.state
-    staying = {*state.brokers, *services.cluster.status.voter_ids}.difference(state.intents.leaving)
-    return min(most, max(len(staying), 1))
 
 
 def _spread(services: Services, partitions: int, factor: int, *, first: int = 0) -> list[Replicas]:
