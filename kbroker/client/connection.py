@@ -20,6 +20,7 @@ from kbroker.client.errors import (
     LoginRefused,
     OtherCluster,
     Silent,
+    StaleToken,
     TlsRefused,
     TooOld,
     Unreachable,
@@ -319,7 +320,11 @@ class Connection:
         if self._sasl is not None:
             async with self._renewing:
                 if time.monotonic() >= self._renew_at:
-                    await self.log_in(self._sasl)
+                    try:
+                        await self.log_in(self._sasl)
+                    except StaleToken:  # the caller reconnects, with a new token
+                        self._fail(Disconnected(f"the broker at {self.address} did not renew the session"))
+                        self._check()
 
     async def close(self) -> None:
         """Close the connection, and fail the pending requests."""
@@ -355,14 +360,21 @@ async def connect(
     With `via`, the socket connects to that address, but the certificate must still match `address`. `expected` is the
     cluster id and node id that the broker must have.
     """
-    connection = await _open(address, tls, client_id, via or address, expected)
-    if sasl is not None:
-        try:
-            await connection.log_in(sasl)
-        except BaseException:
-            await connection.close()
-            raise
-    return connection
+
+    async def attempt() -> Connection:
+        connection = await _open(address, tls, client_id, via or address, expected)
+        if sasl is not None:
+            try:
+                await connection.log_in(sasl)
+            except BaseException:
+                await connection.close()
+                raise
+        return connection
+
+    try:
+        return await attempt()
+    except StaleToken:
+        return await attempt()
 
 
 async def _check_needs_no_login(address: Address, tls: ssl.SSLContext | None) -> None:

@@ -75,6 +75,10 @@ class LoginRefused(ClientError):
     """SASL authentication failed, or the listener requires it. A retry would fail in the same way."""
 
 
+class StaleToken(LoginRefused):
+    """A broker rejected an OAuth token that was kept from an earlier login. A new token may be accepted."""
+
+
 class Disconnected(ClientError):
     """The connection closed before the response arrived."""
 

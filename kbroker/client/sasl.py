@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol
 
-from kbroker.client.errors import Cause, ClientError, LoginRefused
+from kbroker.client.errors import Cause, ClientError, LoginRefused, StaleToken
 from kbroker.config.jaas import parse_line
 from kbroker.config.login_modules import LOGIN_MODULES, OAUTHBEARER, PLAIN
 from kbroker.config.sasl import MECHANISMS
@@ -30,6 +30,9 @@ class Tokens(Protocol):
     def get(self) -> str:
         """Return a token. May block, and raises ClientError if no token is available."""
 
+    def reject(self, token: str) -> bool:
+        """Note that a server has rejected `token`, and tell whether `get` may now return another one."""
+
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
@@ -41,6 +44,8 @@ class Credentials:
     tokens: Tokens | None = None
     # Reread at each login, because the password may change while a server runs.
     password_file: Path | None = None
+    # The SASL extensions that are sent with a token, as names and values.
+    extensions: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
     def current_password(self) -> str:
         """Return the password for a login now."""
@@ -52,14 +57,7 @@ class Credentials:
         Raises ValueError if the broker's message is invalid or rejects the token.
         """
         if self.tokens is not None:
-            try:
-                token = await asyncio.to_thread(self.tokens.get)
-            except ClientError as error:
-                raise LoginRefused(str(error)) from None
-            if await send(f"n,,\x01auth=Bearer {token}\x01\x01".encode()):
-                # Acknowledge the error challenge, so that the broker fails the login with its error (RFC 7628 3.2.3).
-                await send(b"\x01")
-                raise ValueError("it rejected the token")
+            await self._send_token(self.tokens, send)
         elif self.mechanism == PLAIN:
             await send(f"\0{self.user}\0{self.current_password()}".encode())
         else:
@@ -71,6 +69,22 @@ class Credentials:
                     client.final(challenge, partial(mechanism.salted_password, self.current_password()))
                 )
             )
+
+    async def _send_token(self, tokens: Tokens, send: Send) -> None:
+        try:
+            token = await asyncio.to_thread(tokens.get)
+        except ClientError as error:
+            raise LoginRefused(str(error)) from None
+        extensions = "".join(f"{name}={value}\x01" for name, value in self.extensions)
+        try:
+            if await send(f"n,,\x01auth=Bearer {token}\x01{extensions}\x01".encode()):
+                # Acknowledge the error challenge, so that the broker fails the login with its error (RFC 7628 3.2.3).
+                await send(b"\x01")
+                raise ValueError("it rejected the token")
+        except LoginRefused as error:
+            if tokens.reject(token):
+                raise StaleToken(str(error), error.cause) from None
+            raise
 
 
 def password_in(file: Path) -> str:
@@ -106,9 +120,11 @@ def credentials_of(properties: Mapping[str, str], password_file: Path | None = N
     if mechanism not in MECHANISMS:
         raise ClientError(f"sasl.mechanism={mechanism} is not supported. Choose from {', '.join(MECHANISMS)}")
     if mechanism == OAUTHBEARER:
-        from kbroker.client.tokens import source_of
+        from kbroker.client.tokens import extensions_of, source_of
 
-        return Credentials(mechanism, tokens=source_of(properties, jaas))
+        return Credentials(
+            mechanism, tokens=source_of(properties, jaas), extensions=extensions_of(properties, jaas)
+        )
     user = properties.get("sasl.username", "").strip() or jaas.get("username")
     password = properties.get("sasl.password") or jaas.get("password")
     if password_file is not None:

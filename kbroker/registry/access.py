@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import hmac
-import json
 import re
 import secrets
 import time
@@ -21,7 +20,6 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, Protocol, TypeVar
 
-from kbroker import base64url
 from kbroker.client.cluster import TOPIC_IDS_FROM, Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import Cause, ClientError, LoginRefused, raise_error
@@ -295,19 +293,22 @@ class _SentToken:
         """Return the token."""
         return self.text
 
+    def reject(self, token: str) -> bool:
+        """Return False, because only the request's sender can get another token."""
+        return False
+
     def seconds_left(self) -> float:
         """Return the time until a JWT expires."""
-        try:
-            return float(self.claim("exp")) - time.time()
-        except (ValueError, TypeError):
-            return SESSION_SECONDS
+        from kbroker.client.tokens import seconds_left
+
+        seconds = seconds_left(self.text)
+        return SESSION_SECONDS if seconds is None else seconds
 
     def claim(self, name: str) -> Any:
         """Return a claim of the JWT, or None if it is missing. The brokers have already verified the signature."""
-        try:
-            return json.loads(base64url.decode(self.text.split(".")[1]))[name]
-        except (ValueError, LookupError, TypeError):
-            return None
+        from kbroker.client.tokens import claim
+
+        return claim(self.text, name)
 
 
 class _Session:

@@ -42,6 +42,9 @@ class IdentityProvider(ThreadingHTTPServer):
         self.key = new_key("first")
         self.status = 200  # of requests for the keys
         self.key_requests = 0
+        self.token_requests = 0
+        self.token_response = None  # if set, the status and the JSON value for every token request
+        self.retry_after = None
         self.last_headers = None
 
     def __enter__(self):
@@ -69,6 +72,10 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self):
         form = self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.token_requests += 1
+        if self.server.token_response is not None:
+            status, value = self.server.token_response
+            return self._answer(status, json.dumps(value).encode())
         user, _, secret = b64decode(self.headers["Authorization"].split()[1]).decode().partition(":")
         if secret != CLIENT_SECRET or b"grant_type=client_credentials" not in form:
             return self._answer(401, b"{}")
@@ -79,6 +86,8 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Content-Type", "application/json")
+        if self.server.retry_after is not None:
+            self.send_header("Retry-After", self.server.retry_after)
         if status == 302:
             self.send_header("Location", f"{self.server.url}/moved")
         self.end_headers()

@@ -9,7 +9,6 @@ import asyncio
 import json
 import os
 import ssl
-import time
 from base64 import b64encode
 from collections.abc import Sequence
 from typing import Any, NamedTuple, TypeVar
@@ -33,7 +32,6 @@ T = TypeVar("T")
 
 # The request timeouts per address. Writes get longer, because they may wait for a compatibility check and for a leader.
 READ_SECONDS, WRITE_SECONDS = 5.0, 30.0
-TOKEN_SECONDS = 10.0  # how long an OAuth token from the SASL settings is reused
 REQUESTS_MAX = 8  # concurrent requests when fetching a list of versions
 MESSAGE_CHARACTERS_MAX = 2000
 NO_ROUTE, NO_SUBJECT, NO_VERSION, NO_SCHEMA, NO_CONFIG = 404, 40401, 40402, 40403, 40408
@@ -120,7 +118,6 @@ class Registry:
         self.settings = settings
         self._addresses = [Http(endpoint, settings.tls) for endpoint in settings.endpoints]
         self._sasl = sasl if settings.inherits_login else None
-        self._token, self._token_until = "", 0.0
 
     def close(self) -> None:
         """Close the idle connections. A later request opens new ones."""
@@ -291,6 +288,9 @@ class Registry:
         for address in list(self._addresses):
             try:
                 response = await self._ask(address, method, path, body, authorization)
+                if response.status == 401 and self._reject_token(authorization):
+                    authorization = await self._authorization()
+                    response = await self._ask(address, method, path, body, authorization)
                 result = _result_of(response, kind, address.endpoint, subject, has_login=bool(authorization))
             except RegistryDown as error:
                 failures.append(error)
@@ -339,13 +339,17 @@ class Registry:
         if sasl is not None and sasl.password:
             login = (sasl.user, sasl.current_password())
         elif sasl is not None and sasl.tokens is not None and not token:
-            if time.monotonic() > self._token_until:
-                self._token = await asyncio.to_thread(sasl.tokens.get)
-                self._token_until = time.monotonic() + TOKEN_SECONDS
-            token = self._token
+            token = await asyncio.to_thread(sasl.tokens.get)
         if login is not None:
             return f"Basic {b64encode(':'.join(login).encode(errors='surrogateescape')).decode()}"
         return token and f"Bearer {token}"
+
+    def _reject_token(self, authorization: str) -> bool:
+        """Drop the SASL login's token after the registry has rejected it, and tell whether a new one is worth trying."""
+        tokens = self._sasl and self._sasl.tokens
+        if tokens is None or self.settings.token or self.settings.login:
+            return False
+        return tokens.reject(authorization.removeprefix("Bearer "))
 
 
 def _headers(authorization: str, *, has_body: bool) -> dict[str, str]:

@@ -6,7 +6,6 @@ The location comes only from the broker's configuration, never from a token.
 from __future__ import annotations
 
 import json
-import urllib.request
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -25,13 +24,12 @@ from kbroker.config.text import decode_text, read_text
 from kbroker.errors import StartError
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads, Timer
-from kbroker.security.tls import build_client_context
+from kbroker.security.sasl import provider_http
 
 logger = logs.get_logger("security")
 
 # Larger key sets are rejected, because providers publish only a few keys of a few KB each.
 JWKS_BYTES_MAX = 1 << 20
-HTTP_SECONDS_MAX = 10.0
 # The minimum interval between reloads caused by tokens with unknown keys, so that clients cannot flood the provider.
 REFRESH_SECONDS_MIN = 5.0
 BACKOFF_SECONDS_MIN = 0.1
@@ -196,13 +194,7 @@ def _read_file(url: str) -> bytes:
 
 
 def _download(source: KeySource) -> bytes:
-    """Download the JWKS. Redirects are not followed, because a redirect could lead from HTTPS to HTTP."""
-    opener = urllib.request.OpenerDirector()
-    opener.add_handler(urllib.request.ProxyHandler())
-    opener.add_handler(urllib.request.HTTPHandler())
-    if source.url.startswith("https:"):
-        opener.add_handler(urllib.request.HTTPSHandler(context=build_client_context(source.tls)))
-    request = urllib.request.Request(source.url, headers={"Accept": ACCEPT, "User-Agent": "kbroker"})
+    headers = {"Accept": ACCEPT}
     if source.bearer_token_file:
         token = read_text(source.bearer_token_file).strip()
         # Check the token here, because http.client would include an invalid token in its error message.
@@ -210,8 +202,8 @@ def _download(source: KeySource) -> bytes:
             raise StartError(
                 f"{source.bearer_token_file} contains more than a token. Specify a file that contains only the token"
             )
-        request.add_header("Authorization", f"Bearer {token}")
-    with opener.open(request, timeout=HTTP_SECONDS_MAX) as response:
-        if response.status != 200:
-            raise ValueError(f"HTTP status {response.status}")
-        return bytes(response.read(JWKS_BYTES_MAX + 1))
+        headers["Authorization"] = f"Bearer {token}"
+    response = provider_http.request(source.url, source.tls, headers, bytes_max=JWKS_BYTES_MAX + 1)
+    if response.status != 200:
+        raise ValueError(f"HTTP status {response.status}")
+    return response.body
