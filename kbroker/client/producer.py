@@ -81,7 +81,11 @@ _COMING = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 TOO_LARGE = frozenset({ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE})
 _BAD_RECORD = frozenset({ErrorCode.INVALID_RECORD, ErrorCode.INVALID_TIMESTAMP})
 # These errors guarantee that the batch was not stored. After any other error, the broker may have appended it.
-_NOT_STORED = TOO_LARGE | _BAD_RECORD | {ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+_NOT_STORED = (
+    TOO_LARGE
+    | _BAD_RECORD
+    | {ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_TOPIC_EXCEPTION, ErrorCode.NOT_ENOUGH_REPLICAS}
+)
 
 
 class RecordRefused(KafkaError):
@@ -276,6 +280,10 @@ class Producer:
     def last_possibly_stored_line(self) -> int:
         """Return the last input line that was sent and not clearly rejected, or 0 if there is none."""
         return max((queue.last_possibly_stored_line for queue in self._queues.values()), default=0)
+
+    def last_possibly_stored_line_in(self, partition: int) -> int:
+        """Return `last_possibly_stored_line` for one partition."""
+        return self._queues[partition].last_possibly_stored_line if partition in self._queues else 0
 
     def failures(self) -> list[BaseException]:
         """Return the errors that stopped sending to partitions, in the order of the input lines that caused them."""

@@ -8,6 +8,7 @@ pages share one `GroupWatch` for each group that was opened or may be behind. Th
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -50,6 +51,7 @@ class Attention:
 
     def __init__(self) -> None:
         self._summary: Summary | None = None
+        self._changed_at = -math.inf
         self._checking = asyncio.Lock()
         # The groups that were healthy in the last check. The next check queries them last, in case time runs out.
         self._cleared: set[str] = set()
@@ -59,9 +61,14 @@ class Attention:
     async def summary(self, cluster: Cluster) -> Summary:
         """Return the last summary, or check the groups again if it is too old."""
         async with self._checking:
-            if self._summary is None or time.monotonic() - self._summary.at >= REUSE_SECONDS:
+            oldest = max(time.monotonic() - REUSE_SECONDS, self._changed_at)
+            if self._summary is None or self._summary.at <= oldest:
                 self._summary = await self._check(cluster)
             return self._summary
+
+    def expire_summary(self) -> None:
+        """Stop reusing the last summary, and also the result of a check that is in progress."""
+        self._changed_at = time.monotonic()
 
     async def of_group(
         self, cluster: Cluster, described: Description, rows: Sequence[Progress]

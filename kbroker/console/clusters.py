@@ -12,7 +12,9 @@ from kbroker.client.cluster import NEXT_ADDRESS_SECONDS, Cluster
 from kbroker.client.errors import ClientError, LoginRefused, Unreachable
 from kbroker.client.identity import NamedCluster, Successor
 from kbroker.client.sasl import DEFAULT_MECHANISM, Credentials
+from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.client.settings import ClientSettings
+from kbroker.console.memory import Memory
 from kbroker.console.visitors import Visitor
 
 CLIENT_ID = "kbroker-console"
@@ -34,17 +36,26 @@ class _Opened(NamedTuple):
 class Clusters:
     """Opens broker connections. It keeps one idle `Cluster` per visitor, so that live pages do not log in repeatedly."""
 
-    def __init__(self, settings: ClientSettings) -> None:
+    def __init__(self, settings: ClientSettings, registry: RegistrySettings | None = None) -> None:
         self.settings = settings
         self._tls = settings.context()
         # Accept a changed cluster id, because `kbroker dev` gets a new id each time it starts.
         self.named = NamedCluster(settings.bootstrap, Successor.ANY)
+        self._memory = Memory(None, registry)
         self._idle: dict[Visitor, _Opened] = {}
         # The brokers' cached SASL mechanisms, and the monotonic time at which the cache expires.
         self._mechanisms: tuple[list[str], float] = ([], 0.0)
         self._is_own_login_refused, self._own_login_checked_until = False, 0.0
         self._is_reached, self._reach_checked_until = False, 0.0
         self._reaching = asyncio.Lock()
+
+    @property
+    def memory(self) -> Memory:
+        """The console's knowledge of the current cluster, which starts empty when the cluster id changes."""
+        if self._memory.cluster_id != self.named.id:
+            self._memory.catalogs.tidy(set())
+            self._memory = Memory(self.named.id, self._memory.catalogs.settings)
+        return self._memory
 
     @asynccontextmanager
     async def of(self, visitor: Visitor) -> AsyncIterator[Cluster]:

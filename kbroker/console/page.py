@@ -28,6 +28,7 @@ from kbroker.client.errors import (
 from kbroker.console.catalogs import Catalogs
 from kbroker.console.clusters import Clusters
 from kbroker.console.commands import Commands
+from kbroker.console.memory import Observations
 from kbroker.console.site import Site
 from kbroker.console.visitors import Notice, Visitor, Visitors
 from kbroker.errors import ErrorCode, KafkaError
@@ -58,9 +59,13 @@ class Console:
     site: Site
     visitors: Visitors
     clusters: Clusters
-    catalogs: Catalogs
     templates: Environment
     explain: Callable[[BaseException], str]  # formats an error and its fix, as the command line does
+
+    @property
+    def catalogs(self) -> Catalogs:
+        """The schema registry clients, with the cached schemas of the current cluster."""
+        return self.clusters.memory.catalogs
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +102,11 @@ class Page:
         return found
 
     @property
+    def observed(self) -> Observations:
+        """The rates, lags and group statuses that this visitor's pages have sampled in the current cluster."""
+        return self.console.clusters.memory.observed_by(self.visitor)
+
+    @property
     def commands(self) -> Commands:
         """A builder for the CLI commands that are shown to this visitor."""
         settings = self.console.clusters.settings
@@ -129,13 +139,18 @@ class Page:
     async def partitions_of_target(self, topic: str) -> int:
         """Return the partition count of a destination topic. Raises Missing, so that a typo cannot auto-create a topic."""
         try:
-            return len((await self.cluster.topic(topic)).partitions)
+            found = await self.cluster.topic(topic)
         except KafkaError as error:
             if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise
             raise Missing(
                 f"there is no topic {topic!r}. Correct its name, or create it first under Topics"
             ) from None
+        if found.is_internal:
+            raise ClientError(
+                f"only the brokers can write to the internal topic {topic}. Choose another topic"
+            )
+        return len(found.partitions)
 
     # Reading the request
 
@@ -259,6 +274,7 @@ class Page:
 
     def done(self, target: str, sentence: str, command: str) -> Response:
         """Redirect to `target` after a successful change, and show `sentence` and the equivalent CLI command there."""
+        self.console.clusters.memory.note_change()
         return self.redirect(target, notice=self.visitor.keep_notice(Notice(sentence, command)))
 
     def redirect(self, target: str, **cookies: str) -> Response:

@@ -11,7 +11,6 @@ from kbroker.client.errors import ClientError
 from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.client.settings import ClientSettings
 from kbroker.console.app import build_app, build_templates
-from kbroker.console.catalogs import Catalogs
 from kbroker.console.clusters import Clusters
 from kbroker.console.page import Console
 from kbroker.console.site import Site
@@ -44,9 +43,7 @@ async def serve(
             "because each user logs in with their own account. Remove "
             "the SASL user and the client certificate, and pass only -b (with --tls or --ca for TLS)"
         )
-    console = Console(
-        site, Visitors(site.token), Clusters(settings), Catalogs(registry), build_templates(), explain
-    )
+    console = Console(site, Visitors(site.token), Clusters(settings, registry), build_templates(), explain)
     server = WebServer(
         build_app(console),
         certificate=site.certificate,

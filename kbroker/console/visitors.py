@@ -9,8 +9,6 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from kbroker.client.sasl import Credentials
-from kbroker.console.attention import Attention
-from kbroker.console.trends import TopicRates, TotalRate, Trend
 from kbroker.web.attempts import Attempts
 
 # A session expires after this time, and its password is removed from the console's memory.
@@ -18,8 +16,8 @@ LOGIN_SECONDS = 12 * 3600
 # The maximum number of sessions, in total and per user. At either limit, the oldest session is ended. The per-user
 # limit applies first, so one user cannot evict the others.
 LOGINS_MAX, LOGINS_OF_A_USER_MAX = 500, 10
-# The maximum lag charts and unread notices per visitor. Above these limits, the oldest is dropped.
-TRENDS_MAX, NOTICES_MAX = 20, 20
+# The maximum number of unread notices per visitor. Above this limit, the oldest is dropped.
+NOTICES_MAX = 20
 
 
 class Notice(NamedTuple):
@@ -29,7 +27,7 @@ class Notice(NamedTuple):
     command: str
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, eq=False, weakref_slot=True)
 class Visitor:
     """One session: its broker credentials and the state that the console keeps for it. Visitors share no state."""
 
@@ -37,23 +35,12 @@ class Visitor:
     # None for the token's session, which uses the credentials that the console was started with.
     login: Credentials | None = None
     since: float = field(default_factory=time.monotonic)
-    rate: TotalRate = field(default_factory=TotalRate)
-    topic_rates: TopicRates = field(default_factory=TopicRates)
-    attention: Attention = field(default_factory=Attention)
-    _lag_trends: dict[str, Trend] = field(default_factory=dict)
     _notices: dict[str, Notice] = field(default_factory=dict)
 
     @property
     def form_token(self) -> str:
         """The CSRF token that this visitor's forms must include."""
         return _derived(self.cookie, "form")
-
-    def lag_trend_of(self, group: str) -> Trend:
-        """Return a group's lag history, creating it if needed and evicting the least recently used one above the limit."""
-        trend = self._lag_trends[group] = self._lag_trends.pop(group, Trend())
-        if len(self._lag_trends) > TRENDS_MAX:
-            del self._lag_trends[next(iter(self._lag_trends))]
-        return trend
 
     def keep_notice(self, notice: Notice) -> str:
         """Keep a notice for the next page, and return its id."""

@@ -151,7 +151,7 @@ async def _asked(
         (described, [each for each in progress if topic in (None, each.topic)])
         for described, progress in lags.found.values()
     ]
-    found = await page.visitor.attention.of_groups(page.cluster, groups)
+    found = await page.observed.attention.of_groups(page.cluster, groups)
     return [GroupRow(row.listed, found.get(row.listed.group_id)) for row in rows]
 
 
@@ -163,8 +163,8 @@ async def show(page: Page) -> Response:
     """Show a group, and record its current lag for the chart."""
     order, described = Order.of(page, STANDING_KEYS), await group_of(page)
     progress = await progress_of(page.cluster, described)
-    total = await page.visitor.attention.of_group(page.cluster, described, progress)
-    trend = page.visitor.lag_trend_of(page.name)
+    total = await page.observed.attention.of_group(page.cluster, described, progress)
+    trend = page.observed.lag_trend_of(page.name)
     trend.add(time.monotonic(), total.lag)
 
     def is_explained(each: Standing) -> bool:

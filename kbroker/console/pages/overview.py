@@ -35,8 +35,8 @@ async def show(page: Page) -> Response:
         if each.topic in topics and not each.refuses
     ]
     ends = await known_offsets(page.cluster, readable, LATEST)
-    page.visitor.rate.add(time.monotonic(), ends)
-    groups = await page.visitor.attention.summary(page.cluster)
+    page.observed.rate.add(time.monotonic(), ends)
+    groups = await page.observed.attention.summary(page.cluster)
     return page.render(
         "overview.html",
         groups=groups,
@@ -55,5 +55,5 @@ async def show(page: Page) -> Response:
         stalls=stalls(found),
         holds=holds(found),
         borrowing=borrowing(found),
-        chart=page.visitor.rate.chart(),
+        chart=page.observed.rate.chart(),
     )

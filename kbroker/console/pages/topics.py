@@ -90,7 +90,7 @@ async def list_all(page: Page) -> Response:
 
 async def _measured(page: Page, topics: Sequence[MetadataResponseTopic]) -> list[TopicRow]:
     samples = await take_samples(page.cluster, topics, time.monotonic)
-    rates = page.visitor.topic_rates.add(time.monotonic(), samples)
+    rates = page.observed.topic_rates.add(time.monotonic(), samples)
     ends = {
         (name, index): log.end
         for name, each in samples.items()
