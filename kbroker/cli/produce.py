@@ -223,7 +223,7 @@ async def produce(
     refuse_conflicts(click.get_current_context().params | {"form": form})
     key = None if record_key is None else os.fsencode(record_key)
     separator = None if key_separator is None else unescape(key_separator)
-    encoders = await encoders_of(session, schema_registry, {"key": key_schema, "value": value_schema})
+    encoders = await encoders_of(session, topic, schema_registry, {"key": key_schema, "value": value_schema})
     encoders += plain_encoders({"key": key_as, "value": value_as})
     began = time.monotonic()
     async with (
@@ -294,7 +294,9 @@ def warn_of_other_hash(topic: str, followed: Followed) -> None:
     )
 
 
-async def encoders_of(session: Session, url: str | None, schemas: dict[str, str | None]) -> list[Encoder]:
+async def encoders_of(
+    session: Session, topic: str, url: str | None, schemas: dict[str, str | None]
+) -> list[Encoder]:
     """Fetch the key and value schemas that the user specified, and return an encoder for each."""
     named = {part: name for part, name in schemas.items() if name is not None}
     if not named:
@@ -305,7 +307,7 @@ async def encoders_of(session: Session, url: str | None, schemas: dict[str, str 
     from kbroker.client.schemas.catalog import Catalog
 
     with closing(Catalog(required_registry(session.reach, url))) as catalog:
-        return [await encoding.Encoder.open(catalog, part, name) for part, name in named.items()]
+        return [await encoding.Encoder.open(catalog, part, name, topic) for part, name in named.items()]
 
 
 def plain_encoders(formats: dict[str, str]) -> list[Encoder]:

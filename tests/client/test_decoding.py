@@ -4,6 +4,7 @@ import gzip
 import json
 import tracemalloc
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from uuid import UUID
 
 import msgspec
@@ -160,7 +161,8 @@ def test_long_json_with_nan_is_text_with_the_reason():
 
 
 def test_the_decoder_of_a_schema_id_gets_the_content_of_its_frames_and_is_searched():
-    decoder = RecordDecoder(schemas={4711: lambda content: Decoded(Form.JSON, b'{"age": %d}' % content[0])})
+    decoders = {4711: lambda content: Decoded(Form.JSON, b'{"age": %d}' % content[0])}
+    decoder = RecordDecoder(schemas=SimpleNamespace(of=lambda subject: decoders))
     framed, wanted = record(FRAME + b"\x2a"), ByText('"age": 42', decoder)
 
     assert Decoded(Form.JSON, b'{"age": 42}', ("schema 4711",)) == decoder.value(framed)

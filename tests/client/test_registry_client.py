@@ -19,7 +19,7 @@ from kbroker.client.sasl import Credentials
 from kbroker.client.schemas import catalog as catalog_module
 from kbroker.client.schemas import encoding, http, texts
 from kbroker.client.schemas import registry as registry_module
-from kbroker.client.schemas.catalog import Catalog
+from kbroker.client.schemas.catalog import Catalog, Wanted
 from kbroker.client.schemas.names import SchemaName, schema_name, subject_text
 from kbroker.client.schemas.registry import Registry, Stored
 from kbroker.client.schemas.settings import registry_settings
@@ -260,9 +260,96 @@ async def test_a_hung_registry_is_waited_for_once_and_is_an_error_where_no_recor
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         assert "did not respond within 0.05 s" in (await value_of(catalog, framed(1))).reason
 
-        assert isinstance(catalog.kept(2), RegistryDown)
+        assert isinstance(catalog.kept(Wanted(2)), RegistryDown)
         with pytest.raises(RegistryDown):
             await value_of(catalog, framed(2), is_strict=True)
+
+
+@pytest.fixture
+def waits(monkeypatch):
+    """Record the registry client's waits instead of sleeping."""
+    waits, sleep = [], asyncio.sleep
+
+    async def record(seconds):
+        waits.append(seconds)
+        await sleep(0)
+
+    monkeypatch.setattr(asyncio, "sleep", record)
+    return waits
+
+
+async def test_the_statuses_408_and_429_are_retried_after_the_time_that_the_registry_asks_for(serve, waits):
+    responses = [
+        answer({"error_code": 408}, 408),
+        answer("<html>", 429, "Content-Type: text/html\r\nRetry-After: 3\r\n"),
+        answer({"error_code": 429}, 429, "Retry-After: 86400\r\n"),
+        answer({"error_code": 429}, 429, "Retry-After: Fri, 31 Dec 1999 23:59:59 GMT\r\n"),
+        answer(["a"]),
+    ]
+    down, server = await serve(None), await serve(lambda head: responses.pop(0))
+    down.close()
+
+    with closing(Registry(settings_of(f"{down.url},{server.url}"))) as registry:
+        assert ["a"] == await registry.subjects()
+
+    assert [0.25, 3, 10, 2] == waits
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [(429, "limits the request rate"), (40301, "without schema 1: no"), (400, "without schema 1: no")],
+)
+async def test_a_search_fails_on_a_refusal_that_may_pass(serve, waits, code, words):
+    server = await serve(lambda head: answer({"error_code": code, "message": "no"}, int(str(code)[:3])))
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        with pytest.raises(ClientError, match=words):
+            await value_of(catalog, framed(1), is_strict=True)
+
+        assert Form.HEX is (await value_of(catalog, framed(1))).form
+
+
+async def test_a_search_skips_only_schemas_that_are_missing_or_unusable_however_many_there_are(serve):
+    dangling = {"schema": '"a"', "references": [{"name": "a", "subject": "gone", "version": 1}]}
+    found = {"1": answer({"schema": '"Missing"'}), "2": answer(dangling), "200": answer(INT)}
+
+    def respond(head):
+        path = head.split()[1]
+        missing = answer({"error_code": 40401 if path.startswith("/subjects") else 40403}, 404)
+        return found.get(path.removeprefix("/schemas/ids/"), missing)
+
+    server = await serve(respond)
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        decoder = RecordDecoder(schemas=catalog.lookup(say, is_strict=True))
+        forms = [(await with_schemas(lambda id=id: decoder.value(framed(id)))).form for id in range(1, 201)]
+
+    assert [Form.HEX] * 199 + [Form.JSON] == forms
+
+
+async def test_an_id_and_its_references_are_looked_up_in_the_context_of_the_topics_subject(serve):
+    def record_of(field):
+        return json.dumps({"type": "record", "name": "R", "fields": [{"name": field, "type": "int"}]})
+
+    reference = {"name": "R", "subject": "r", "version": 1}
+    found = {
+        "/schemas/ids/1": {"schema": record_of("cents")},
+        "/schemas/ids/1?subject=orders-key": {"schema": record_of("shop")},
+        "/schemas/ids/1?subject=orders-value": {
+            "schema": '["null", "R"]',
+            "subject": ":.eu:orders-value",
+            "references": [reference],
+        },
+        "/subjects/%3A.eu%3Ar/versions/1?deleted=true": {"schema": record_of("quantity")},
+    }
+    missing = answer({"error_code": 40403}, 404)
+    server = await serve(lambda head: answer(found[path]) if (path := head.split()[1]) in found else missing)
+    record = Record(0, 0, b"\0\0\0\0\1\6", b"\0\0\0\0\1\2\6", ())
+    with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
+        orders, other = (RecordDecoder(topic, schemas=catalog.lookup(say)) for topic in ("orders", "other"))
+        parts = await with_schemas(lambda: [orders.key(record), orders.value(record), other.key(record)])
+        encoder = await encoding.Encoder.open(catalog, "value", "1", "orders")
+
+    assert [b'{"shop":3}', b'{"quantity":3}', b'{"cents":3}'] == [each.data for each in parts]
+    assert record == encoder.encoded(record._replace(value=b'{"quantity":3}'))
 
 
 async def test_binary_data_that_looks_like_frames_causes_a_limited_number_of_requests(serve):
@@ -282,9 +369,9 @@ async def test_the_schema_that_was_used_longest_ago_leaves_the_catalog(serve, mo
     server = await serve(lambda head: answer(INT))
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         for id in (1, 2, 1, 3):
-            await catalog.get(id)
+            await catalog.get(Wanted(id))
 
-        assert [True, False, True] == [catalog.kept(id) is not None for id in (1, 2, 3)]
+        assert [True, False, True] == [catalog.kept(Wanted(id)) is not None for id in (1, 2, 3)]
 
 
 async def test_references_in_a_circle_are_fetched_once_and_a_broken_schema_is_a_reason(serve):
@@ -302,7 +389,7 @@ async def test_a_pattern_that_takes_for_ever_ends_at_the_limit(serve, monkeypatc
     monkeypatch.setattr(encoding, "SECONDS", 0.05)
     server = await serve(lambda head: answer({"schemaType": "JSON", "schema": '{"pattern": "^(a+)+$"}'}))
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
-        encoder = await encoding.Encoder.open(catalog, "value", "1")
+        encoder = await encoding.Encoder.open(catalog, "value", "1", "orders")
 
     with pytest.raises(NotEncodable, match="checking it takes more than"):
         encoder.encoded(Record(0, 0, None, b'"%s!"' % (b"a" * 60), ()))
@@ -314,7 +401,7 @@ async def test_a_schema_with_rules_encodes_nothing_since_they_may_be_its_encrypt
         closing(Catalog(Registry(settings_of(server.url)))) as catalog,
         pytest.raises(ClientError, match="has rules"),
     ):
-        await encoding.Encoder.open(catalog, "value", "1")
+        await encoding.Encoder.open(catalog, "value", "1", "orders")
 
 
 def test_a_difference_has_the_changed_lines_with_three_around_them():

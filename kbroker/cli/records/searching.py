@@ -34,7 +34,7 @@ def searching(
     unjudged = 0
 
     def decoder_of(topic: str) -> RecordDecoder:
-        # With `is_strict`, a schema registry outage fails the search instead of making it skip records.
+        # With `is_strict`, an outage or a refusal of the registry fails the search instead of making it skip records.
         schemas = catalog.lookup(say, is_strict=True) if catalog else None
         return RecordDecoder(topic, key_as=key_as or AUTO, value_as=value_as or AUTO, schemas=schemas)
 

@@ -32,6 +32,18 @@ class Schemas(Protocol):
         """Return the decoder for a schema id. Raises NotFetched if the schema must be fetched first."""
 
 
+class SchemasBySubject(Protocol):
+    """The schemas of a registry. In a registry with contexts, the meaning of an id depends on the subject."""
+
+    def of(self, subject: str, /) -> Schemas:
+        """Return the decoders for the keys or values that belong to a subject."""
+
+
+def subject_of(topic: str, part: str) -> str:
+    """Return the subject that Confluent's serializers use by default for a topic's "key" or "value"."""
+    return topic and f"{topic}-{part}"
+
+
 async def with_schemas(decode: Callable[[], T]) -> T:
     """Return the result of `decode`. Whenever it raises NotFetched, fetch the missing schema and call it again."""
     while True:

@@ -32,7 +32,7 @@ class RecordDecoder:
         *,
         key_as: str = AUTO,
         value_as: str = AUTO,
-        schemas: frames.Schemas | None = None,
+        schemas: frames.SchemasBySubject | None = None,
     ) -> None:
         self.key_as, self.value_as = key_as, value_as
         self._topic, self._is_internal = topic, topic in internal_topics.TOPICS
@@ -40,8 +40,12 @@ class RecordDecoder:
         # byte pattern that `automatic` detects. A search can then skip decoding the batches that have neither.
         self.goes_by_marks = {key_as, value_as} <= {AUTO, "text", "json", "connect"} and not self._is_internal
         self.schemas = schemas
-        decoders = _decoders({} if schemas is None else schemas)
-        self._key, self._value = decoders[key_as], decoders[value_as]
+        self._schemas_by_part: dict[str, frames.Schemas] = {
+            part: {} if schemas is None else schemas.of(frames.subject_of(topic, part))
+            for part in ("key", "value")
+        }
+        self._key = _decoders(self._schemas_by_part["key"])[key_as]
+        self._value = _decoders(self._schemas_by_part["value"])[value_as]
         self._header = self._value if value_as in ("text", "hex") else automatic.automatic_header
         if self._is_internal and key_as == AUTO:
             self._key = partial(internal_topics.key_of, topic)
@@ -96,7 +100,7 @@ class RecordDecoder:
         if self.schemas is None or data is None or format not in (AUTO, "confluent"):
             return None
         found = frames.in_header(record, part)
-        return found and automatic.by_schema(found[0], found[1] + data, data, self.schemas)
+        return found and automatic.by_schema(found[0], found[1] + data, data, self._schemas_by_part[part])
 
 
 def _decoders(schemas: frames.Schemas) -> dict[str, Decoder]:

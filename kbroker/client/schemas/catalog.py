@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,10 +14,19 @@ from typing import NamedTuple
 from kbroker.client.decoding.decoded import Decoded, Decoder, Form, Undecodable
 from kbroker.client.decoding.formats import as_json
 from kbroker.client.decoding.frames import NotFetched, SchemaId
-from kbroker.client.errors import ClientError, RegistryDown
-from kbroker.client.schemas.registry import Registry, Stored
+from kbroker.client.errors import ClientError, RegistryDown, RegistryRefusal
+from kbroker.client.schemas.registry import (
+    INVALID_SCHEMA,
+    NO_SCHEMA,
+    NO_SUBJECT,
+    NO_VERSION,
+    SOFT_DELETED,
+    Registry,
+    Stored,
+)
 from kbroker.schemas import JSON, Reference, SchemaError, parse, resolve
 from kbroker.schemas.data import BadData, Codec, codec_of
+from kbroker.schemas.errors import MissingLibrary, ParserFailed
 
 # The cache limits, in schemas and in characters including references. The least recently used schema is evicted.
 KEPT_MAX, KEPT_CHARACTERS_MAX = 500, 4_000_000
@@ -24,7 +34,23 @@ KEPT_MAX, KEPT_CHARACTERS_MAX = 500, 4_000_000
 # therefore rarely wait for a hung registry.
 FAILURE_SECONDS, FAILURE_FACTOR = 2.0, 3
 # A `Lookup` stops querying the registry after this many failed ids, because any binary data may look like a schema id.
+# A strict `Lookup` has no such limit, because the next id may belong to a matching record.
 MISSES_MAX = 100
+
+# The error codes with which a registry reports that a schema or one of its references is missing or invalid.
+_LASTING_CODES = (NO_SUBJECT, NO_VERSION, NO_SCHEMA, *SOFT_DELETED, INVALID_SCHEMA)
+_CONTEXT = re.compile(r":\.[^:]*:")  # the prefix of a subject outside the default context
+
+
+class Wanted(NamedTuple):
+    """A schema id or GUID, and the subject with which it is looked up."""
+
+    id: SchemaId
+    subject: str = ""
+
+
+class UnusableSchema(ClientError):
+    """A schema is invalid or exceeds a limit, so it will fail again."""
 
 
 class Known(NamedTuple):
@@ -41,14 +67,14 @@ class _Failure(NamedTuple):
 
 
 class Catalog:
-    """A cache of schemas by id and GUID. The schema of an id never changes, so only cached failures expire."""
+    """A cache of schemas by id and subject. The schema of an id never changes, so only cached failures expire."""
 
     def __init__(self, registry: Registry) -> None:
         self.registry = registry
-        self._known: dict[SchemaId, Known] = {}
+        self._known: dict[Wanted, Known] = {}
         # The key None holds a failure of the entire registry.
-        self._failures: dict[SchemaId | None, _Failure] = {}
-        self._fetching: dict[SchemaId, asyncio.Task[None]] = {}
+        self._failures: dict[Wanted | None, _Failure] = {}
+        self._fetching: dict[Wanted, asyncio.Task[None]] = {}
 
     def close(self) -> None:
         """Cancel the pending requests, and close the connections."""
@@ -63,24 +89,27 @@ class Catalog:
 
         `explain` turns a failure into a message with its fix.
 
-        `seconds` limits the total wait for schemas. With `is_strict`, an unavailable registry raises RegistryDown.
+        `seconds` limits the total wait for schemas. With `is_strict`, a failed lookup raises ClientError, unless the
+        schema does not exist or cannot be used. A search needs this so that it does not skip records.
         """
         return Lookup(self, explain, seconds, is_strict)
 
-    def kept(self, id: SchemaId) -> Known | ClientError | None:
+    def kept(self, wanted: Wanted) -> Known | ClientError | None:
         """Return the cached schema or recent failure for an id, or None, without querying the registry."""
-        if id in self._known:
-            known = self._known[id] = self._known.pop(id)
+        if wanted in self._known:
+            known = self._known[wanted] = self._known.pop(wanted)
             return known
-        failures = (self._failures.get(id), self._failures.get(None))
+        failures = (self._failures.get(wanted), self._failures.get(None))
         return next((each.error for each in failures if each and time.monotonic() < each.until), None)
 
-    async def get(self, id: SchemaId) -> Known | ClientError:
+    async def get(self, wanted: Wanted) -> Known | ClientError:
         """Return a schema, or the error of fetching it. If the caller is cancelled, the request continues and is cached."""
-        while (found := self.kept(id)) is None:
-            if id not in self._fetching:
-                self._fetching[id] = asyncio.create_task(self._fetch(id), name=f"fetching schema {id}")
-            await asyncio.shield(self._fetching[id])
+        while (found := self.kept(wanted)) is None:
+            if wanted not in self._fetching:
+                self._fetching[wanted] = asyncio.create_task(
+                    self._fetch(wanted), name=f"fetching schema {wanted.id}"
+                )
+            await asyncio.shield(self._fetching[wanted])
         return found
 
     async def compile(self, stored: Stored) -> Known:
@@ -91,33 +120,36 @@ class Catalog:
                 lambda: codec_of(parse(stored.type, stored.schema, references, is_new=False))
             )
         except SchemaError as error:
-            raise ClientError(f"the schema {stored.id or stored.guid} cannot be used: {error}") from None
+            kind = ClientError if isinstance(error, MissingLibrary | ParserFailed) else UnusableSchema
+            raise kind(f"the schema {stored.id or stored.guid} cannot be used: {error}") from None
         return Known(stored, codec, len(stored.schema) + sum(map(len, references.values())))
 
-    async def _fetch(self, id: SchemaId) -> None:
+    async def _fetch(self, wanted: Wanted) -> None:
         began = time.monotonic()
         try:
-            self._keep(id, await self.compile(await self.registry.by_id(id)))
+            self._keep(wanted, await self.compile(await self.registry.by_id(*wanted)))
         except ClientError as error:
             now = time.monotonic()
             if len(self._failures) >= KEPT_MAX:
                 self._failures.clear()
             until = now + max(FAILURE_SECONDS, FAILURE_FACTOR * (now - began))
-            self._failures[None if isinstance(error, RegistryDown) else id] = _Failure(
+            self._failures[None if isinstance(error, RegistryDown) else wanted] = _Failure(
                 error.with_traceback(None), until
             )
         finally:
-            del self._fetching[id]
+            del self._fetching[wanted]
 
-    def _keep(self, id: SchemaId, known: Known) -> None:
+    def _keep(self, wanted: Wanted, known: Known) -> None:
         room = KEPT_CHARACTERS_MAX - known.characters - sum(each.characters for each in self._known.values())
         while self._known and (room < 0 or len(self._known) >= KEPT_MAX):
             room += self._known.pop(next(iter(self._known))).characters
-        self._known[id] = known
+        self._known[wanted] = known
 
     async def _references_of(self, stored: Stored) -> dict[str, str]:
         """Fetch a schema's references. `resolve` is synchronous, so it is rerun after each missing reference is fetched."""
         fetched: dict[Reference, Stored] = {}
+        # A reference that names no context is in the context of the schema.
+        context = _CONTEXT.match(stored.subject or "")
         while True:
             try:
                 return resolve(
@@ -127,9 +159,10 @@ class Catalog:
             except KeyError as missing:
                 (reference,) = missing.args
             version = reference.version if reference.version > 0 else None
-            fetched[reference] = await self.registry.version(
-                reference.subject, version, deleted=version is not None
-            )
+            subject = reference.subject
+            if context and not _CONTEXT.match(subject):
+                subject = context[0] + subject
+            fetched[reference] = await self.registry.version(subject, version, deleted=version is not None)
 
 
 class Lookup:
@@ -143,45 +176,69 @@ class Lookup:
     ) -> None:
         self._catalog, self._explain = catalog, explain
         self._seconds_left, self._is_strict, self._misses = seconds, is_strict, 0
-        self._decoders: dict[SchemaId, Decoder] = {}
+        self._decoders: dict[Wanted, Decoder] = {}
 
-    def get(self, id: SchemaId) -> Decoder:
+    def of(self, subject: str) -> _OfSubject:
+        """Return the decoders for the keys or values that belong to a subject."""
+        return _OfSubject(self, subject)
+
+    def get(self, wanted: Wanted) -> Decoder:
         """Return the decoder for an id, or raise NotFetched. After a failed lookup, the decoder raises Undecodable."""
-        if id not in self._decoders:
-            self._take(id, self._catalog.kept(id) or self._why_not_asked())
-        if id not in self._decoders:
-            raise NotFetched(partial(self._fetch, id))
-        return self._decoders[id]
+        if wanted not in self._decoders:
+            self._take(wanted, self._catalog.kept(wanted) or self._why_not_asked())
+        if wanted not in self._decoders:
+            raise NotFetched(partial(self._fetch, wanted))
+        return self._decoders[wanted]
 
-    async def _fetch(self, id: SchemaId) -> None:
+    async def _fetch(self, wanted: Wanted) -> None:
         began, found = time.monotonic(), None
         with suppress(TimeoutError):
             async with asyncio.timeout(None if self._seconds_left == math.inf else self._seconds_left):
-                found = await self._catalog.get(id)
+                found = await self._catalog.get(wanted)
         self._seconds_left = self._seconds_left - (time.monotonic() - began) if found else 0
         self._misses += isinstance(found, ClientError)
-        self._take(id, found or self._why_not_asked())
+        self._take(wanted, found or self._why_not_asked())
 
     def _why_not_asked(self) -> ClientError | None:
         if self._seconds_left <= 0:
             return ClientError(
                 f"the schema registry at {self._catalog.registry.settings} is slow to respond. Try again"
             )
-        if self._misses >= MISSES_MAX:
+        if self._misses >= MISSES_MAX and not self._is_strict:
             return ClientError(
                 f"the schema registry is no longer queried, because {MISSES_MAX} schema id lookups failed"
             )
         return None
 
-    def _take(self, id: SchemaId, found: Known | ClientError | None) -> None:
-        if isinstance(found, RegistryDown) and self._is_strict:
-            raise RegistryDown(str(found), found.cause)
+    def _take(self, wanted: Wanted, found: Known | ClientError | None) -> None:
+        if self._is_strict and isinstance(found, ClientError) and not _is_lasting(found):
+            # Raise a new error, because the cached one would keep the traceback and its records alive.
+            if isinstance(found, RegistryDown):
+                raise RegistryDown(str(found), found.cause)
+            raise RegistryDown(f"the search cannot continue without schema {wanted.id}: {found}", found.cause)
         if len(self._decoders) >= KEPT_MAX:
             self._decoders.clear()
         if isinstance(found, Known):
-            self._decoders[id] = partial(_decode, id, found)
+            self._decoders[wanted] = partial(_decode, wanted.id, found)
         elif found is not None:
-            self._decoders[id] = partial(_refuse, self._explain(found))
+            self._decoders[wanted] = partial(_refuse, self._explain(found))
+
+
+class _OfSubject:
+    """The view of a `Lookup` for one subject."""
+
+    def __init__(self, lookup: Lookup, subject: str) -> None:
+        self._lookup, self._subject = lookup, subject
+
+    def get(self, id: SchemaId) -> Decoder:
+        return self._lookup.get(Wanted(id, self._subject if isinstance(id, int) else ""))
+
+
+def _is_lasting(error: ClientError) -> bool:
+    """Return whether a lookup failed because of the schema itself, so that a later run would fail too."""
+    return isinstance(error, UnusableSchema) or (
+        isinstance(error, RegistryRefusal) and error.code in _LASTING_CODES
+    )
 
 
 def _decode(id: SchemaId, known: Known, content: bytes) -> Decoded:

@@ -38,10 +38,10 @@ class Encoder:
         )
 
     @classmethod
-    async def open(cls, catalog: Catalog, part: str, text: str) -> Encoder:
-        """Fetch the schema that `text` names."""
+    async def open(cls, catalog: Catalog, part: str, text: str, topic: str) -> Encoder:
+        """Fetch the schema that `text` names. An id is looked up with the subject of `topic`."""
         name = schema_name(text)
-        known = await catalog.compile(await catalog.registry.find(name))
+        known = await catalog.compile(await catalog.registry.find(name, frames.subject_of(topic, part)))
         stored, id = known.stored, known.stored.id if name.id is None else name.id
         if id is None:
             raise ClientError(

@@ -6,15 +6,14 @@ A registry's error message quotes the schema text, so the caller parses the file
 from __future__ import annotations
 
 from kbroker.client.errors import RegistryRefusal
+from kbroker.client.schemas.registry import INVALID_SCHEMA
 from kbroker.schemas.errors import SchemaError
 from kbroker.schemas.json_advice import position_of
-
-_INVALID_SCHEMA = 42201
 
 
 def may_quote(refusal: RegistryRefusal) -> bool:
     """Return whether the registry rejected a schema as invalid, in which case its message may quote the schema text."""
-    return refusal.code in (_INVALID_SCHEMA, 400, 422)
+    return refusal.code in (INVALID_SCHEMA, 400, 422)
 
 
 def without_quotes(error: SchemaError, name: str, text: str) -> str:

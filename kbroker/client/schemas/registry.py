@@ -32,9 +32,14 @@ T = TypeVar("T")
 
 # The request timeouts per address. Writes get longer, because they may wait for a compatibility check and for a leader.
 READ_SECONDS, WRITE_SECONDS = 5.0, 30.0
+# The waits before each retry of a request that got one of the `BUSY` statuses. A Retry-After header can lengthen a wait
+# up to `RETRY_AFTER_SECONDS_MAX`. After the last retry, the registry counts as down.
+RETRY_SECONDS, RETRY_AFTER_SECONDS_MAX = (0.25, 0.5, 1.0, 2.0, 4.0), 10.0
+BUSY = (408, 429)  # Request Timeout and Too Many Requests
 REQUESTS_MAX = 8  # concurrent requests when fetching a list of versions
 MESSAGE_CHARACTERS_MAX = 2000
 NO_ROUTE, NO_SUBJECT, NO_VERSION, NO_SCHEMA, NO_CONFIG = 404, 40401, 40402, 40403, 40408
+INVALID_SCHEMA = 42201
 SOFT_DELETED = (40404, 40406)  # the error codes for a soft-deleted subject and version
 
 _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
@@ -108,6 +113,14 @@ class _Error(msgspec.Struct):
     message: str = ""
 
 
+class _Busy(RegistryDown):
+    """The registry asked the client to try again later. `seconds` is its Retry-After header, or 0."""
+
+    def __init__(self, message: str, seconds: float) -> None:
+        super().__init__(message)
+        self.seconds = seconds
+
+
 class Registry:
     """A schema registry client.
 
@@ -157,29 +170,37 @@ class Registry:
         await all_of(work() for _ in range(REQUESTS_MAX))
         return found
 
-    async def by_id(self, id: int | UUID) -> Stored:
-        """Return the schema of an id or a GUID."""
+    async def by_id(self, id: int | UUID, subject: str = "") -> Stored:
+        """Return the schema of an id or a GUID.
+
+        An id is unique only within a context. A registry with contexts uses the context that contains `subject`.
+        """
+        query = _query_of(subject) if isinstance(id, int) else ""
         try:
             stored = await self._call(
-                "GET", f"/schemas/{'ids' if isinstance(id, int) else 'guids'}/{id}", Stored
+                "GET", f"/schemas/{'ids' if isinstance(id, int) else 'guids'}/{id}{query}", Stored
             )
         except RegistryRefusal as error:
             if error.status != 404 or (error.code == NO_ROUTE and self.settings.endpoints[0].path):
                 raise
+            if query:  # the subject is only the default name, and a registry may treat it as a filter
+                return await self.by_id(id)
             words = f"the schema registry at {self.settings} has no schema {id}"
-            raise RegistryRefusal(words, error.status, error.code) from None
+            raise RegistryRefusal(words, error.status, NO_SCHEMA) from None
         return msgspec.structs.replace(stored, id=id) if isinstance(id, int) else stored
 
-    async def find(self, name: SchemaName) -> Stored:
-        """Return the schema that `name` identifies by id, GUID, or subject and version."""
-        return await (self.version(name.subject, name.version) if name.id is None else self.by_id(name.id))
+    async def find(self, name: SchemaName, subject: str = "") -> Stored:
+        """Return the schema that `name` identifies. `subject` selects the context of an id, as in `by_id`."""
+        if name.id is None:
+            return await self.version(name.subject, name.version)
+        return await self.by_id(name.id, subject)
 
-    async def uses_of(self, id: int | UUID) -> list[Use]:
-        """Return the versions that have the schema of an id or a GUID."""
+    async def uses_of(self, id: int | UUID, subject: str = "") -> list[Use]:
+        """Return the versions that have the schema of an id or a GUID. `subject` selects the context, as in `by_id`."""
         if isinstance(id, UUID):
             ids = await self._call("GET", f"/schemas/guids/{id}/ids", list[_Id])
             return await self.uses_of(ids[0].id) if ids else []
-        return await self._call("GET", f"/schemas/ids/{id}/versions", list[Use])
+        return await self._call("GET", f"/schemas/ids/{id}/versions{_query_of(subject)}", list[Use])
 
     async def level(self, subject: str) -> str | None:
         """Return a subject's effective compatibility level, or None if the registry does not report it."""
@@ -284,6 +305,14 @@ class Registry:
         body = (
             b"" if sent is None else json.dumps(sent if isinstance(sent, dict) else _fields_of(sent)).encode()
         )
+        for seconds in RETRY_SECONDS:
+            try:
+                return await self._call_any_address(method, path, kind, body, subject)
+            except _Busy as busy:
+                await asyncio.sleep(max(seconds, min(busy.seconds, RETRY_AFTER_SECONDS_MAX)))
+        return await self._call_any_address(method, path, kind, body, subject)
+
+    async def _call_any_address(self, method: str, path: str, kind: type[T], body: bytes, subject: str) -> T:
         failures, authorization = [], await self._authorization()
         for address in list(self._addresses):
             try:
@@ -298,7 +327,7 @@ class Registry:
             # Try the address that responded first next time.
             self._addresses.sort(key=lambda each: each is not address)
             return result
-        raise failures[0]
+        raise next((each for each in failures if isinstance(each, _Busy)), failures[0])
 
     async def _ask(self, address: Http, method: str, path: str, body: bytes, authorization: str) -> Response:
         endpoint, seconds = address.endpoint, READ_SECONDS if method == "GET" else WRITE_SECONDS
@@ -363,6 +392,13 @@ def _headers(authorization: str, *, has_body: bool) -> dict[str, str]:
 
 def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: str, *, has_login: bool) -> T:
     where, status = f"the schema registry at {endpoint}", response.status
+    if status in BUSY:
+        # Retry-After may also be a date, which is ignored because it depends on the two clocks.
+        seconds = response.headers.get(b"retry-after", b"")
+        raise _Busy(
+            f"{where} is overloaded or limits the request rate (HTTP status {status}). Try again later",
+            float(seconds) if seconds.isdigit() else 0,
+        )
     is_page = response.headers.get(b"content-type", b"").startswith(b"text/html")
     if is_page and (status == 200 or (status == 401 and b"www-authenticate" not in response.headers)):
         raise RegistryDown(
@@ -408,6 +444,10 @@ def _fields_of(schema: NewSchema) -> dict[str, Any]:
 
 def _config_path(subject: str | None) -> str:
     return "/config" if subject is None else f"/config/{_segment(subject)}"
+
+
+def _query_of(subject: str) -> str:
+    return subject and f"?subject={_segment(subject)}"
 
 
 def _segment(subject: str) -> str:

@@ -114,7 +114,7 @@ async def _encoded(page: Page, record: Record, schemas: dict[str, str]) -> Recor
         from kbroker.client.schemas.encoding import Encoder
 
         if getattr(record, part) is not None:
-            record = (await Encoder.open(page.required_catalog, part, name)).encoded(record)
+            record = (await Encoder.open(page.required_catalog, part, name, page.name)).encoded(record)
     return record
 
 

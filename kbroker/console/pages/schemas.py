@@ -84,9 +84,9 @@ async def show_id(page: Page) -> Response:
     registry, id = _registry(page), id_in(page.name)
     if id is None:
         raise Missing("this URL has no valid schema id. An id must be a number or a GUID")
-    stored, uses = await registry.by_id(id), []
+    stored, uses = await registry.by_id(id, page.text("subject")), []
     with suppress(ClientError):  # some registries do not support or allow this lookup
-        uses = await registry.uses_of(stored.id or id)
+        uses = await registry.uses_of(stored.id or id, page.text("subject"))
     return page.render(
         "schema.html",
         **_schema(stored),
