@@ -6,6 +6,7 @@ The global tracer provider is not set, so a program that embeds the broker keeps
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 
@@ -24,8 +25,34 @@ logger = logs.get_logger("tracing")
 # The export batch size. It is small because the SDK's thread holds the GIL while it encodes a batch, for about 2 ms.
 SPANS_PER_EXPORT = 64
 
-# Without a handler, Python would print the SDK's warnings to stderr unformatted, once for every retry.
-logging.getLogger("opentelemetry").addHandler(logging.NullHandler())
+# A longer reason for a failed export is truncated, because it may contain a collector's whole response.
+REASON_CHARACTERS_MAX = 600
+GRPC_PORT = 4317
+
+
+class _SdkMessages(logging.Handler):
+    """Collects the SDK's warnings during an export, because the SDK reports the reason for a failure only in its log.
+
+    Each broker of a process exports from a thread of its own, so the messages are collected per thread.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self._thread = threading.local()
+
+    def collect(self) -> list[str]:
+        """Return a new list, to which this thread's messages are appended until the next call."""
+        messages: list[str] = []
+        self._thread.messages = messages
+        return messages
+
+    def emit(self, record: logging.LogRecord) -> None:
+        getattr(self._thread, "messages", []).append(record.getMessage())
+
+
+# The handler also keeps Python from printing the SDK's warnings to stderr unformatted, once for every retry.
+_sdk_messages = _SdkMessages()
+logging.getLogger("opentelemetry").addHandler(_sdk_messages)
 
 
 class SpanExport:
@@ -86,17 +113,23 @@ class _LoggingExporter(SpanExporter):
     def export(self, spans: Sequence[ReadableSpan]) -> SpanExportResult:
         if self._closed:
             return SpanExportResult.FAILURE
-        before, self._last = self._last, self._otlp.export(spans)
+        before, messages = self._last, _sdk_messages.collect()
+        try:
+            self._last = self._otlp.export(spans)
+        except OSError as error:  # older SDKs raise connection errors instead of logging them
+            self._last = SpanExportResult.FAILURE
+            messages.append(str(error))
         if self._last is before:
             return before
         if self._last is SpanExportResult.SUCCESS:
             logger.info("spans are exported again", url=self._url)
         else:
+            # After retries, the last message says only that the SDK gave up, and the one before it has the reason.
+            details = {"why": " ".join(messages[-2:])[:REASON_CHARACTERS_MAX] or "the SDK gave no reason"}
+            if urlsplit(self._url).port == GRPC_PORT:
+                details["cure"] = "use the collector's port for OTLP over HTTP (4318), not for gRPC (4317)"
             logger.warning(
-                "spans are dropped: the collector cannot be reached or refuses them",
-                url=self._url,
-                cure="kbroker.tracing.endpoint must point to a port for OTLP over HTTP (4318), not for "
-                "gRPC (4317)",
+                "spans are dropped: the collector cannot be reached or refuses them", url=self._url, **details
             )
         return self._last
 

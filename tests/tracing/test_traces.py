@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 import threading
 from contextlib import contextmanager
@@ -179,6 +180,22 @@ def test_a_collector_that_refuses_spans_is_logged_once_and_clients_are_served(co
             eventually(lambda number=number: number == len(collector.named("Produce")), "an export")
 
     assert [1, 1] == [caplog.text.count(line) for line in ("spans are dropped", "spans are exported again")]
+    dropped = next(line for line in caplog.text.splitlines() if "spans are dropped" in line)
+    assert "404" in dropped.partition("why=")[2]
+    assert "gRPC" not in dropped
+
+
+@pytest.mark.slow
+def test_a_collector_that_cannot_be_reached_is_logged_with_the_reason(collector, caplog, monkeypatch):
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", "2")
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        collector.server_port = closed.getsockname()[1]
+        with traced(collector, ratio=1) as client:
+            assert 0 == produce(client, "orders")
+            eventually(lambda: "spans are dropped" in caplog.text, "the warning")
+
+    assert "Connection refused" in caplog.text.partition("spans are dropped")[2].splitlines()[0]
 
 
 @pytest.mark.parametrize(
