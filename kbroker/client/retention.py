@@ -494,7 +494,7 @@ def _in_words(found: Sequence[tuple[_Cut, _Count]]) -> list[str]:
 def _count_in_words(count: _Count) -> Iterator[str]:
     records = counted(count.total, "record")
     if count.deleted:
-        yield f"about {count.deleted:,} of {records} will be deleted"
+        yield f"about {count.deleted:,} of {records} will expire, and be deleted once their whole segment has expired"
     if count.compacted > count.deleted:
         yield f"compaction may delete up to {count.compacted:,} of {records}, and keeps only the latest value of each key"
     if count.unsearched:

@@ -14,6 +14,7 @@ from tests.cli.conftest import on_terminal
 from tests.support.acls import AUTHORIZER
 
 DAY_MS = 86_400_000
+EXPIRE = "will expire, and be deleted once their whole segment has expired"
 
 
 @pytest.fixture
@@ -51,12 +52,12 @@ def warnings_of(done):
         (
             {},
             "-c retention.ms=604800",
-            "retention.ms changes from 3 d to 10 min 5 s; about 4 of 10 records will be deleted",
+            f"retention.ms changes from 3 d to 10 min 5 s; about 4 of 10 records {EXPIRE}",
         ),
         (
             {"retention_ms": -1},
             "-c retention.ms=3d",
-            "retention.ms changes from unlimited to 3 d; about 1 of 10 records will be deleted",
+            f"retention.ms changes from unlimited to 3 d; about 1 of 10 records {EXPIRE}",
         ),
         (
             {"retention_ms": -1},
@@ -67,18 +68,18 @@ def warnings_of(done):
         (
             {"retention_ms": -1},
             "--unset retention.ms",
-            "retention.ms changes from unlimited to 3 d; about 1 of 10 records will be deleted",
+            f"retention.ms changes from unlimited to 3 d; about 1 of 10 records {EXPIRE}",
         ),
         (
             {},
             "-c retention.bytes=3KiB",
-            "retention.bytes changes from unlimited to 3.0 KiB; about 7 of 10 records will be deleted",
+            f"retention.bytes changes from unlimited to 3.0 KiB; about 7 of 10 records {EXPIRE}",
         ),
         (
             {"cleanup_policy": "compact"},
             "--unset cleanup.policy",
             "cleanup.policy changes from compact to delete, so retention.ms of 3 d applies; "
-            "about 1 of 10 records will be deleted",
+            f"about 1 of 10 records {EXPIRE}",
         ),
         (
             {},
@@ -96,7 +97,7 @@ def warnings_of(done):
             {"kbroker_retention_suspended": "true"},
             "--unset kbroker.retention.suspended",
             "kbroker.retention.suspended changes from true to false, so retention.ms of 3 d applies; "
-            "about 1 of 10 records will be deleted",
+            f"about 1 of 10 records {EXPIRE}",
         ),
     ],
 )
@@ -130,7 +131,7 @@ def test_yes_keeps_the_warning_and_a_refused_change_has_none(broker, run):
 
     assert [] == warnings_of(run("topic alter orders -c retention.ms=1h -c segment.bytes=1", code=1))
     assert [] == warnings_of(run("config set broker '' log.retention.hours=1", code=1))
-    assert "records will be deleted" in run("config set topic orders retention.ms=1h --yes").err
+    assert "records will expire" in run("config set topic orders retention.ms=1h --yes").err
     assert "3600000\n" == run("config get topic orders retention.ms").out
 
 
@@ -142,8 +143,8 @@ def test_a_brokers_default_affects_the_topics_without_a_config_of_their_own(brok
     fill(broker, "own", retention_ms=-1)
 
     assert [
-        "topic a: retention.ms changes from 3 d to 1 d; about 4 of 10 records will be deleted",
-        "2 more topics: about 8 of 20 records will be deleted",
+        f"topic a: retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE}",
+        f"2 more topics: about 8 of 20 records {EXPIRE}",
     ] == warnings_of(run(f"config set broker {name} log.retention.ms=1d"))
 
 
@@ -153,7 +154,7 @@ def test_a_brokers_own_default_hides_that_of_all_until_it_is_unset(broker, run):
 
     assert [] == warnings_of(run("config set broker '' log.retention.ms=1d"))
     assert [
-        "topic orders: retention.ms changes from 30 d to 1 d; about 4 of 10 records will be deleted"
+        f"topic orders: retention.ms changes from 30 d to 1 d; about 4 of 10 records {EXPIRE}"
     ] == warnings_of(run("config set broker 0 --unset log.retention.ms"))
 
 
@@ -203,7 +204,7 @@ def test_an_import_takes_units_and_warns_also_in_a_dry_run(broker, run, tmp_path
     (file := tmp_path / "cluster.json").write_text(
         json.dumps({"format": 1, "topics": [topic], "quotas": [quota]})
     )
-    warning = "topic orders: retention.ms changes from 3 d to 1 d; about 4 of 10 records will be deleted"
+    warning = f"topic orders: retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE}"
 
     assert [warning] == run(f"import {file} --alter-existing --dry-run -o json").json["warnings"]
     assert [warning] == warnings_of(run(f"import {file} --alter-existing"))

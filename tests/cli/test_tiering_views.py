@@ -132,7 +132,10 @@ def test_the_status_names_the_broker_whose_url_differs_whichever_is_the_controll
 @pytest.mark.parametrize(
     ("configs", "warning"),
     [
-        (["retention.bytes=1"], "about 2 of 2 records will be deleted"),
+        (
+            ["retention.bytes=1"],
+            "about 2 of 2 records will expire, and be deleted once their whole segment has expired",
+        ),
         (
             ["remote.storage.enable=false", "remote.log.delete.on.disable=true"],
             "about 2 records stored only in the bucket will be deleted",
@@ -149,7 +152,10 @@ def test_yes_skips_only_the_search_by_time_in_a_tiered_topic(cli, broker, bucket
     tiered = cli("config", "set", "topic", "events", "retention.ms=2d", "retention.bytes=1", "--yes").err
     plain = cli("config", "set", "topic", "plain", "retention.ms=2d", "--yes").err
 
-    assert f"about 2 of 2 records will be deleted; {NOT_COUNTED}" in tiered
+    assert (
+        f"about 2 of 2 records will expire, and be deleted once their whole segment has expired; {NOT_COUNTED}"
+        in tiered
+    )
     assert "nothing is deleted now, but 1 record will be deleted sooner" in plain
 
 

@@ -192,7 +192,10 @@ def test_a_shorter_retention_is_confirmed_with_both_durations_and_the_records_th
     page = visitor.submit(f"/topics/{topic}/configure", config="retention.ms", value="604800").text
 
     assert f"Set retention.ms of {topic} to 604800 (10 min 5 s)?" in page
-    assert "changes from 7 d to 10 min 5 s; about 1 of 2 records will be deleted." in page
+    assert (
+        "changes from 7 d to 10 min 5 s; about 1 of 2 records will expire, "
+        "and be deleted once their whole segment has expired." in page
+    )
 
 
 def test_forms_take_durations_and_sizes_with_units(visitor, topic):
