@@ -24,8 +24,6 @@ from kbroker.security.acl_hosts import as_stored, network_of
 from kbroker.security.acls import (
     ANY,
     CLUSTER_NAME,
-    EVERYBODY,
-    MATCH,
     OPERATIONS_OF,
     WILDCARD,
     Acl,
@@ -57,7 +55,9 @@ def _principal(ctx: click.Context, param: click.Parameter, name: str | None) -> 
     if name is None:
         return None
     refuse_dashes(ctx, param, name)
-    name = re.sub("(?i)^user:", "", name)
+    from kbroker.client.acls import principal_of
+
+    name = principal_of(name).removeprefix("User:")
     if not name or name != name.strip() or not name.isprintable():
         raise click.BadParameter(
             f"{name!r} is empty, contains an invisible character, or starts or ends with a space"
@@ -302,13 +302,8 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
     """
     from kbroker.client import acls
 
-    filters = [
-        AclFilter(kind, name, MATCH if pattern is Pattern.LITERAL else pattern)
-        for kind, name, pattern in resources
-    ]
     async with session.cluster() as cluster:
-        found = await acls.describe(cluster, filters or [AclFilter()])
-        found = [each for each in found if user is None or each.principal in (user, EVERYBODY)]
+        found = await acls.applying_to(cluster, user, resources)
         ignored = await acls.ignored(cluster, found)
     session.show(ACLS, map(Acl.in_words, found))
     if ignored:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
@@ -18,7 +19,17 @@ from kbroker.protocol.messages.security import (
     DescribeAclsRequest,
 )
 from kbroker.security.acl_hosts import KAFKA_MATCHES_FROM, address_of, network_of
-from kbroker.security.acls import EVERYBODY, WILDCARD, Acl, AclFilter, Operation, Pattern, Permission
+from kbroker.security.acls import (
+    EVERYBODY,
+    MATCH,
+    WILDCARD,
+    Acl,
+    AclFilter,
+    Operation,
+    Pattern,
+    Permission,
+    Resource,
+)
 
 UPGRADE = "upgrade all brokers to kbroker 0.6.0 or Kafka 4.4 (metadata.version 4.4-IV1)"
 
@@ -43,6 +54,26 @@ async def describe(cluster: Cluster, filters: Sequence[AclFilter]) -> list[Acl]:
             for each in of.acls
         )
     return sorted(found)
+
+
+def principal_of(user: str) -> str:
+    """Return the principal for a user's name, which may already begin with "User:"."""
+    return f"User:{re.sub('(?i)^user:', '', user)}"
+
+
+async def applying_to(
+    cluster: Cluster, principal: str | None, resources: Sequence[tuple[Resource, str, Pattern]]
+) -> list[Acl]:
+    """Return the ACLs that apply to a principal and to any of the resources, including wildcard and prefixed ACLs.
+
+    Without a principal or without resources, ACLs are not selected by that criterion.
+    """
+    filters = [
+        AclFilter(kind, name, MATCH if pattern is Pattern.LITERAL else pattern)
+        for kind, name, pattern in resources
+    ]
+    found = await describe(cluster, filters or [AclFilter()])
+    return [each for each in found if principal is None or each.principal in (principal, EVERYBODY)]
 
 
 async def ignored(cluster: Cluster, acls: Sequence[Acl]) -> list[Acl]:
