@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from kbroker.cli.grants import RESOURCE_OF_DENIAL, command_to_grant
+from kbroker.cli.grants import command_to_grant
 from kbroker.cli.proposals import Invocation, current_invocation
 from kbroker.client.errors import SENTENCES, Cause, ClientError, CreationDenied, TopicError
 from kbroker.errors import ErrorCode, KafkaError
@@ -79,13 +79,13 @@ LACKS_SETTINGS = (Cause.TLS_EXPECTED, Cause.SILENT_WITHOUT_TLS, Cause.SASL_EXPEC
 _FLAG_REFUSED_BESIDE_A_PROFILE = re.compile(r"(?<!\S)(-b|--(tls|ca|cert|key|sasl-\w+|command-config))\b")
 
 
-def say(error: BaseException, *, profile: str = "") -> str:
+def say(error: BaseException, *, profile: str = "", invocation: Invocation | None = None) -> str:
     """Return an error's message, followed by a suggested fix and the name of its Kafka error code, if any.
 
     `profile` is the name of the profile in use. Connection flags cannot be combined with a profile, so a fix that
-    mentions such flags also explains how to put them into the profile.
+    mentions such flags also explains how to put them into the profile. `invocation` replaces the running subcommand.
     """
-    fix = fix_of(error)
+    fix = fix_of(error, invocation)
     cause = error.cause if isinstance(error, ClientError) else None
     if profile and cause and _FLAG_REFUSED_BESIDE_A_PROFILE.search(fix):
         fix = (
@@ -99,9 +99,9 @@ def say(error: BaseException, *, profile: str = "") -> str:
     return f"{words.rstrip('.')}{behind} ({error.code.name})" if words else error.code.name
 
 
-def fix_of(error: BaseException) -> str:
+def fix_of(error: BaseException, invocation: Invocation | None = None) -> str:
     """Return a suggested fix to append to the error's message, or an empty string if there is none."""
-    invocation = current_invocation()
+    invocation = invocation or current_invocation()
     line = invocation.commands.line
     if isinstance(error, ClientError) and error.cause is not None:
         detail = error.detail
@@ -123,8 +123,8 @@ def fix_of(error: BaseException) -> str:
         return f"lower that setting, or create the topic with `{create}`"
     # Propose no ACL for `doctor`. Its checks have their own advice, and applications do not need access to its
     # temporary topic or its group.
-    if error.code in RESOURCE_OF_DENIAL and invocation.subcommand != "doctor":
-        return f"{ask} `{command_to_grant(RESOURCE_OF_DENIAL[error.code], invocation)}`"
+    if invocation.subcommand != "doctor" and (grant := command_to_grant(error, invocation)):
+        return f"{ask} `{grant}`"
     # Raising max.message.bytes does not help if the limit on decompressed bytes was exceeded, so do not suggest it then.
     if error.code == ErrorCode.MESSAGE_TOO_LARGE and DECOMPRESSED_MAX_OPTION not in (error.message or ""):
         topic = invocation.arguments["topic"] if invocation.subcommand == "produce" else "TOPIC"

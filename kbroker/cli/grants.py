@@ -1,13 +1,15 @@
 """Builds the `kbroker acl allow` command to propose when the brokers deny a subcommand.
 
-An authorization error only identifies the resource type. The operations are derived from the subcommand, and the
-resource names from its arguments. Anything unknown is left as an upper-case placeholder.
+A broker's authorization error only identifies the resource type. Unless the client has added more, the operations are
+derived from the subcommand, and the resource names from its arguments. Anything unknown is left as an
+upper-case placeholder.
 """
 
 from __future__ import annotations
 
 from kbroker.cli.proposals import Invocation
-from kbroker.errors import ErrorCode
+from kbroker.client.errors import Denied, TopicError
+from kbroker.errors import ErrorCode, KafkaError
 
 RESOURCE_OF_DENIAL = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "topic",
@@ -32,7 +34,7 @@ _OPERATIONS = {
     "group delete": {"group": "delete"},
     "group delete-offsets": {"topic": "read", "group": "delete"},
     "group reset-offsets": {"topic": "read", "group": "read"},
-    "group resend": {},
+    "group resend": {"topic": "read", "group": "describe describe-configs"},
     "config get": {
         "topic": "describe describe-configs",
         "group": "describe-configs",
@@ -53,18 +55,23 @@ _OPERATIONS = {
 }
 
 
-def command_to_grant(resource: str, invocation: Invocation) -> str:
-    """Return the `acl allow` command that an administrator can run to permit `invocation` on the `resource` type.
+def command_to_grant(error: BaseException, invocation: Invocation) -> str | None:
+    """Return the `acl allow` command that an administrator can run to permit `invocation`, if `error` is a denial.
 
     Brokers report one denial at a time. The command therefore also covers the invocation's other resources that need
     the same operations, such as a consumer's group, so that the user has to ask only once.
     """
+    if not isinstance(error, KafkaError) or (resource := RESOURCE_OF_DENIAL.get(error.code)) is None:
+        return None
     operations = _operations(resource, invocation)
+    if isinstance(error, Denied) and error.operation:
+        operations = [error.operation]
     options = ["--cluster"] if resource == "cluster" else []
     for each in () if options else _NAMED_RESOURCES:
         names = invocation.names_of(each)
         if each == resource:
-            names = names or ["NAME"]
+            denied = _denied_names(error)
+            names = (names if set(denied) <= set(names) else denied) or ["NAME"]
         elif operations == [_UNKNOWN_OPERATION] or _operations(each, invocation) != operations:
             continue
         options += [word for name in names for word in (f"--{each}", name)]
@@ -76,9 +83,15 @@ def command_to_grant(resource: str, invocation: Invocation) -> str:
     )
 
 
+def _denied_names(error: KafkaError) -> list[str]:
+    if isinstance(error, Denied):
+        return list(error.names)
+    return [error.topic] if isinstance(error, TopicError) else []
+
+
 def _operations(resource: str, invocation: Invocation) -> list[str]:
     subcommand, arguments = invocation.subcommand, invocation.arguments
-    if (subcommand, resource) == ("topic alter", "topic") and arguments["partitions"]:
-        return ["alter", "alter-configs"] if arguments["configs"] or arguments["unset"] else ["alter"]
+    if (subcommand, resource) == ("topic alter", "topic") and arguments.get("partitions"):
+        return ["alter", "alter-configs"] if arguments.get("configs") or arguments.get("unset") else ["alter"]
     row = _OPERATIONS.get(subcommand, _OPERATIONS.get(subcommand.partition(" ")[0], {}))
     return row.get(resource, _UNKNOWN_OPERATION).split()

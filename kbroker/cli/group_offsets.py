@@ -13,7 +13,7 @@ from kbroker.cli.help_layout import Command
 from kbroker.cli.output import NUMBER, Column, Table, did_you_mean, json_field, printable, prints
 from kbroker.client.position_text import AS_A_TIME, LIKE_A_TIME_FROM
 from kbroker.client.positions import Position
-from kbroker.client.resets import NoSuchGroup, NothingCommitted, plan_reset
+from kbroker.client.resets import NoSuchGroup, NothingCommitted, check_topics, plan_reset
 
 if TYPE_CHECKING:
     from kbroker.client.admin import Place
@@ -80,7 +80,9 @@ async def reset_offsets(
       kbroker group reset-offsets billing --to beginning --topic orders:0,1 --execute
       kbroker group reset-offsets billing --by -100 --execute
     """
+    from kbroker.cli.fixes import say
     from kbroker.client import groups
+    from kbroker.client.errors import Denied
     from kbroker.client.unknown_names import group_ids
 
     if (where is None) == (shift is None):
@@ -100,6 +102,12 @@ async def reset_offsets(
             fix = "Use --to to set an absolute position" if topics else "Specify the topics with --topic"
             raise Failure(printable(f"{error}. {fix}")) from None
         old, new, asked, obstacle, notices, creates_group = plan
+        try:
+            await check_topics(cluster, group, new)
+        except Denied as error:
+            if execute:
+                raise
+            obstacle = obstacle or say(error)
         if creates_group:
             hint = did_you_mean(group, await group_ids(cluster))
             click.echo(

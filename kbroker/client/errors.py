@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Any
 
@@ -140,6 +141,16 @@ class TopicError(KafkaError):
         self.topic = topic
 
 
+class Denied(KafkaError):
+    """The user lacks a permission on the resources in `names`. `operation` is set if the subcommand does not imply it."""
+
+    def __init__(
+        self, code: ErrorCode, message: str | None, names: Sequence[str], operation: str = ""
+    ) -> None:
+        super().__init__(code, message)
+        self.names, self.operation = names, operation
+
+
 class CreationDenied(TopicError):
     """A topic does not exist, and the user may describe it but may not create it automatically."""
 
@@ -170,6 +181,9 @@ SENTENCES = {
 }
 
 
+_NAMED_DENIALS = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+
+
 def code_of(number: int) -> ErrorCode:
     """Return the ErrorCode for a number, or UNKNOWN_SERVER_ERROR for a code that this version does not know."""
     try:
@@ -193,6 +207,11 @@ def raise_error(result: Any) -> None:
     error = error_of(result)
     if error is not None:
         raise error
+
+
+def naming_denial(error: KafkaError, name: str, operation: str = "") -> KafkaError:
+    """Return an authorization error as `Denied`, so that a fix can name the missing ACL. Other errors stay as they are."""
+    return Denied(error.code, error.message, [name], operation) if error.code in _NAMED_DENIALS else error
 
 
 def error_about(subject: str, number: int) -> KafkaError:

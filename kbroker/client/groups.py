@@ -13,6 +13,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import error_about, error_of, raise_error
 from kbroker.client.group_kinds import CONSUMER, KINDS, Description, describe_as
+from kbroker.client.partial_changes import Commits
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import (
     DeleteGroupsRequest,
@@ -206,7 +207,10 @@ async def commit(
     member_id: str = "",
     metadata: Mapping[Place, str] | None = None,
 ) -> None:
-    """Commit offsets as a member, or without `member_id` to an empty group. For a share group, set its start offsets."""
+    """Commit offsets as a member, or without `member_id` to an empty group. For a share group, set its start offsets.
+
+    Raises PartlyApplied if the coordinator accepts only some of the offsets.
+    """
     topics: dict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
     for (topic, partition), offset in offsets.items():
         text = "" if metadata is None else metadata[topic, partition]
@@ -222,12 +226,17 @@ async def commit(
         topics=[OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()],
     )
 
+    commits = Commits(group)
+
     async def send() -> None:
         answer = await (await cluster.coordinator(group)).ask(request, newest=TOPIC_NAMES)
-        for topic in answer.topics:
-            for part in topic.partitions:
-                if part.error_code:
-                    raise error_about(f"offsets of group {group} were rejected", part.error_code)
+        commits.check(
+            {
+                (topic.name, part.partition_index): part.error_code
+                for topic in answer.topics
+                for part in topic.partitions
+            }
+        )
 
     try:
         await cluster.retry(send)

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError
+from kbroker.client.errors import ClientError, Denied
 from kbroker.client.group_kinds import CLASSIC, DEAD, SHARE, Description
 from kbroker.client.groups import committed, describe_group
 from kbroker.client.positions import Position, offsets_of, within_logs
+from kbroker.client.topics import id_of, is_denied
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.security.acls import Operation
 
 IDLE_STATES = ("Empty", "Dead")
 
@@ -67,7 +69,23 @@ async def plan_reset(
         new = await within_logs(cluster, asked)
     if described.kind == SHARE:
         notices += await _notices_of_dropped_letters(cluster, group, new)
-    return Reset(old, new, asked, _obstacle(described), notices, is_new)
+    return Reset(old, new, asked, obstacle_of_members(described), notices, is_new)
+
+
+async def check_topics(cluster: Cluster, group: str, places: Iterable[Place]) -> dict[str, str]:
+    """Return the id of each topic of a reset, or raise Denied if the user may not read one of the topics.
+
+    The coordinator would reject only the offsets of that topic, and would move the group in the other topics.
+    """
+    topics = (await cluster.metadata(sorted({topic for topic, _ in places}), operations=True)).topics
+    if denied := sorted(each.name or "" for each in topics if is_denied(each, Operation.READ)):
+        raise Denied(
+            ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+            f"no offset of group {group} can be changed by this reset, because you are not authorized to read "
+            f"{', '.join(denied)}. Reset only the topics that you may read, or get the permission",
+            denied,
+        )
+    return {each.name or "": id_of(each) for each in topics}
 
 
 async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping[Place, int]) -> list[str]:
@@ -96,7 +114,7 @@ async def obstacle_to_reset(cluster: Cluster, group: str) -> str | None:
 
     The broker's own error is less informative.
     """
-    return _obstacle(await _described(cluster, group))
+    return obstacle_of_members(await _described(cluster, group))
 
 
 async def _described(cluster: Cluster, group: str) -> Description:
@@ -108,7 +126,8 @@ async def _described(cluster: Cluster, group: str) -> Description:
         return Description(group, CLASSIC, DEAD, "")  # the reset's commit creates the group
 
 
-def _obstacle(group: Description) -> str | None:
+def obstacle_of_members(group: Description) -> str | None:
+    """Return a message if the group's members prevent a reset or a deletion, or None if the group is idle."""
     count = len(group.members)
     if count or group.group_state not in IDLE_STATES:
         who = "members" if count != 1 else "a member"

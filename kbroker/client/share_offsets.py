@@ -9,6 +9,7 @@ from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import error_about, error_of, raise_error
 from kbroker.client.group_kinds import SHARE, describe_as
+from kbroker.client.partial_changes import Commits
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages import share_offsets as m
 
@@ -64,13 +65,18 @@ async def set_start_offsets(cluster: Cluster, group: str, offsets: Mapping[Place
         ],
     )
 
+    commits = Commits(group)
+
     async def alter() -> None:
         answer = await (await cluster.coordinator(group)).ask(request)
         raise_error(answer)
-        for topic in answer.responses:
-            for part in topic.partitions:
-                if part.error_code:
-                    raise error_about(f"{topic.topic_name}-{part.partition_index}", part.error_code)
+        commits.check(
+            {
+                (topic.topic_name, part.partition_index): part.error_code
+                for topic in answer.responses
+                for part in topic.partitions
+            }
+        )
 
     await cluster.retry(alter)
 

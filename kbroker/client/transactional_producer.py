@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from kbroker.client.admin import Place
 from kbroker.client.bodies import Body, body_of, halves
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, code_of, error_about
+from kbroker.client.errors import ClientError, code_of, error_about, naming_denial
 from kbroker.client.producer import ACKS_ALL, SEQUENCE_END, TIMEOUT_MS, TOO_LARGE
 from kbroker.client.transactions import ONE_PHASE
 from kbroker.errors import ErrorCode, KafkaError
@@ -144,7 +144,8 @@ class TransactionalProducer:
             for topic in answer.results_by_topic_v3_and_below:
                 for part in topic.results_by_partition:
                     if part.partition_error_code not in (ErrorCode.NONE, ErrorCode.OPERATION_NOT_ATTEMPTED):
-                        raise error_about(f"{topic.name} cannot be written", part.partition_error_code)
+                        error = error_about(f"{topic.name} cannot be written", part.partition_error_code)
+                        raise naming_denial(error, topic.name, "write")
 
         await self._retry(add)
 
@@ -163,5 +164,6 @@ class TransactionalProducer:
                 raise Fenced(f"the producer of {self._name!r} is fenced") from error
             # Add the transactional id to the message, because FindCoordinator's error omits it.
             if error.code is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
-                raise error_about(f"transactional id {self._name!r}", error.code) from error
+                named = error_about(f"transactional id {self._name!r}", error.code)
+                raise naming_denial(named, self._name, "write") from error
             raise

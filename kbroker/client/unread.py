@@ -32,6 +32,7 @@ from kbroker.client.errors import ClientError
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.client.log_reader import Bounds, LogReader
 from kbroker.client.tasks import all_of
+from kbroker.client.topics import is_denied
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import Operation
 
@@ -146,11 +147,11 @@ async def look_up(
 
 
 async def _unreadable(cluster: Cluster, topics: set[str]) -> list[str]:
-    """Return the topics that the user may not read. A broker older than Kafka 2.3 reports no permissions."""
+    """Return the topics that the user may not read."""
     return [
         topic.name or ""
         for topic in (await cluster.metadata(sorted(topics), operations=True)).topics
-        if (rights := topic.topic_authorized_operations) >= 0 and not rights >> Operation.READ & 1
+        if is_denied(topic, Operation.READ)
     ]
 
 

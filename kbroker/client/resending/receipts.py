@@ -28,7 +28,7 @@ from kbroker.client.batches import body_of, records_of
 from kbroker.client.browsing import Browser
 from kbroker.client.cluster import Cluster
 from kbroker.client.dead_letters import Original
-from kbroker.client.errors import ClientError, TopicError, Unreachable
+from kbroker.client.errors import ClientError, TopicError, Unreachable, naming_denial
 from kbroker.client.log_reader import Kind, LogReader
 from kbroker.client.topics import cleanup_policy
 from kbroker.errors import ErrorCode, KafkaError
@@ -143,7 +143,8 @@ async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
         except KafkaError as error:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 why = (error.message or "you are not authorized").rstrip(".")
-                raise KafkaError(error.code, f"the receipt topic {topic} cannot be created: {why}") from None
+                refusal = KafkaError(error.code, f"the receipt topic {topic} cannot be created: {why}")
+                raise naming_denial(refusal, topic, "create") from None
         return
     if await cleanup_policy(cluster, topic) not in (None, "compact"):
         compacting = cluster.commands.line(
