@@ -251,7 +251,7 @@ async def change(
             await alter(validate_only=True)
         # `job_losses` say that a share group will discard its failed records once its dead-letter topic is unset. They
         # get no prompt, because the change deletes no record and can be undone.
-        _warn([*found.warnings, *found.job_losses])
+        warn([*found.warnings, *found.job_losses])
         if adds_partitions:
             confirm_more_partitions(session, name)
         if found.record_losses:
@@ -262,14 +262,15 @@ async def change(
         raise with_cure(error, setting, clearing="to restore the default, use --unset {}") from None
 
 
-def _warn(messages: Iterable[str]) -> None:
+def warn(messages: Iterable[str]) -> None:
+    """Print the warnings about a change on stderr."""
     for message in messages:
         click.echo(printable(f"warning: {message}"), err=True)
 
 
 def confirm_losses(session: Session, losses: Iterable[str]) -> None:
     """Warn about the records that a config change will delete, and ask for confirmation on a terminal."""
-    _warn(losses)
+    warn(losses)
     session.confirm("apply this change?")
 
 

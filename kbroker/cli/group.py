@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -11,12 +12,15 @@ import click
 from kbroker.cli import group_offsets, group_progress, resend, time_lag
 from kbroker.cli.arguments import complete_groups
 from kbroker.cli.common import Failure, Session, name_silent_brokers, refuse_dashes, remote, yes_option
+from kbroker.cli.config import warn
 from kbroker.cli.help_layout import Group
 from kbroker.cli.output import JSON, NUMBER, PIPE, Column, Format, Row, Table, printable, prints
+from kbroker.cli.questions import is_asking
 from kbroker.client.lag import Lags, known_lag, lags_of
 from kbroker.sizes import counted
 
 if TYPE_CHECKING:
+    from kbroker.client.cluster import Cluster
     from kbroker.client.standing import GroupStanding
 
 GROUPS = Table(
@@ -176,16 +180,58 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
     from kbroker.errors import KafkaError
 
     async with session.cluster() as cluster:
-        session.confirm(f"delete {', '.join(groups)} with all committed offsets?")
+        if is_asking(yes=session.yes):
+            refusals = await _ask_to_delete(session, cluster, groups)
+        else:
+            session.confirm(_deletion_question(groups))
+            refusals = {}
+        names = [name for name in groups if name not in refusals]
         results = await asyncio.gather(
-            *(delete_group(cluster, each) for each in groups), return_exceptions=True
+            *(delete_group(cluster, each) for each in names), return_exceptions=True
         )
-    outcome: dict[bool, list[str]] = defaultdict(list)
-    for name, result in zip(groups, results, strict=True):
-        if isinstance(result, BaseException) and not isinstance(result, KafkaError):
+    deleted, failed = [], [f"{name}: {why}" for name, why in refusals.items()]
+    for name, result in zip(names, results, strict=True):
+        if isinstance(result, KafkaError):
+            failed.append(f"{name}: {say(result)}")
+        elif isinstance(result, BaseException):
             raise result
-        outcome[result is None].append(name if result is None else f"{name}: {say(result)}")
-    if outcome[True] or session.json:
-        session.done(f"deleted {', '.join(outcome[True])}", {"deleted": outcome[True]})
-    if outcome[False]:
-        raise Failure(printable("; ".join(outcome[False])))
+        else:
+            deleted.append(name)
+    if deleted or session.json:
+        session.done(f"deleted {', '.join(deleted)}", {"deleted": deleted})
+    if failed:
+        raise Failure(printable("; ".join(failed)))
+
+
+async def _ask_to_delete(session: Session, cluster: Cluster, names: Sequence[str]) -> dict[str, str]:
+    """Describe the groups that can be deleted, and ask. Return the reason for each group that must not be deleted."""
+    from kbroker.cli.fixes import say
+    from kbroker.client.deletions import GroupDeletion, plan_group_deletion
+    from kbroker.errors import KafkaError
+
+    refusals: dict[str, str] = {}
+
+    async def plan() -> dict[str, GroupDeletion]:
+        plans = {}
+        for name in names:
+            try:
+                if name not in refusals:
+                    plans[name] = await plan_group_deletion(cluster, name)
+            except KafkaError as error:
+                refusals[name] = say(error)
+        return plans
+
+    session.reach.changes.require_writable()
+    if shown := await plan():
+        warn(warning for each in shown.values() for warning in each.warnings)
+        session.confirm(_deletion_question(list(shown)))
+        for name, present in (await plan()).items():
+            if present.offsets != shown[name].offsets:
+                refusals[name] = (
+                    "the group has committed other offsets since the question, so it was not deleted"
+                )
+    return refusals
+
+
+def _deletion_question(names: Sequence[str]) -> str:
+    return f"delete {', '.join(names)} with all committed offsets?"

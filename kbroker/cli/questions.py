@@ -61,6 +61,11 @@ def action_for(kind: Question, *, yes: bool) -> Action:
     return Action.PROCEED if yes else _ACTIONS[kind][find_caller()]
 
 
+def is_asking(*, yes: bool) -> bool:
+    """Return whether an irreversible change waits for a person, who needs to know its consequences first."""
+    return action_for(Question.ON_TERMINAL, yes=yes) is not Action.PROCEED
+
+
 def find_caller() -> Caller:
     """Return the way in which this process was started."""
     has_input = sys.stdin is not None and sys.stdin.isatty()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -21,6 +22,7 @@ from kbroker.cli.config import (
     config_pairs,
     must_be_known,
     refuse_set_and_unset,
+    warn,
 )
 from kbroker.cli.help_layout import Group
 from kbroker.cli.output import (
@@ -34,10 +36,12 @@ from kbroker.cli.output import (
     printable,
     prints,
 )
+from kbroker.cli.questions import is_asking
 from kbroker.client.config_sources import OF_THE_TOPIC
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
+    from kbroker.errors import KafkaError
 
 # The limits of the protocol's int32 partition count and int16 replication factor.
 PARTITIONS, REPLICAS = click.IntRange(1, (1 << 31) - 1), click.IntRange(1, (1 << 15) - 1)
@@ -298,6 +302,8 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
 async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> None:
     """Delete topics and all their records.
 
+    Before it asks for confirmation, the command counts the records, and names the groups that lose their offsets.
+
     \b
     Examples:
       kbroker topic delete orders
@@ -309,21 +315,48 @@ async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> 
     from kbroker.errors import ErrorCode
 
     async with session.cluster() as cluster:
-        session.confirm(
-            f"delete {', '.join(topics)} and all records in {'it' if len(topics) == 1 else 'them'}?"
-        )
-        results = await admin.delete_topics(cluster, list(topics))
-    deleted, failed = [], []
-    for result in results:
-        error = error_of(result)
-        if error is None:
-            deleted.append(result.name or "")
-        elif not (if_exists and error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
-            failed.append(f"{result.name}: {say(error)}")
+        if is_asking(yes=session.yes):
+            errors = await _delete_after_asking(session, cluster, topics)
+        else:
+            session.confirm(_deletion_question(topics))
+            errors = {
+                each.name or "": error_of(each) for each in await admin.delete_topics(cluster, list(topics))
+            }
+    missing = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
+    deleted = [name for name, error in errors.items() if error is None]
+    failed = [
+        f"{name}: {say(error)}"
+        for name, error in errors.items()
+        if error is not None and not (if_exists and error.code in missing)
+    ]
     if deleted or session.json:
         session.done(f"deleted {', '.join(deleted)}", {"deleted": deleted})
     if failed:
         raise Failure(printable("; ".join(failed)))
+
+
+async def _delete_after_asking(
+    session: Session, cluster: Cluster, names: Sequence[str]
+) -> dict[str, KafkaError | None]:
+    """Describe the topics that can be deleted, ask, and delete those very topics. Return each name's error or None."""
+    from kbroker.client import admin, deletions
+    from kbroker.client.errors import error_of
+
+    session.reach.changes.require_writable()
+    names = list(dict.fromkeys(names))
+    found = {each.name: each for each in (await cluster.metadata(names)).topics}
+    errors = {name: error_of(found[name]) for name in names} | await deletions.check_topic_deletion(
+        cluster, names
+    )
+    if topics := [found[name] for name in names if errors[name] is None]:
+        warn(await deletions.topic_deletion_warnings(cluster, topics))
+        session.confirm(_deletion_question([each.name or "" for each in topics]))
+        errors |= await admin.delete_described_topics(cluster, topics)
+    return errors
+
+
+def _deletion_question(names: Sequence[str]) -> str:
+    return f"delete {', '.join(names)} and all records in {'it' if len(names) == 1 else 'them'}?"
 
 
 @topic.command()

@@ -10,6 +10,7 @@ import click
 
 from kbroker.cli.arguments import topic_argument, topics_argument
 from kbroker.cli.common import Failure, Session, name_silent_brokers, remote, yes_option
+from kbroker.cli.config import warn
 from kbroker.cli.help_layout import Command
 from kbroker.cli.output import (
     NUMBER,
@@ -19,6 +20,7 @@ from kbroker.cli.output import (
     json_field,
     prints,
 )
+from kbroker.cli.questions import is_asking
 from kbroker.sizes import counted, size_text
 
 if TYPE_CHECKING:
@@ -159,26 +161,32 @@ async def delete_records(
       kbroker topic delete-records orders --partition 0 --before 1500
     """
     from kbroker.cli.fixes import say
-    from kbroker.client import maintenance
+    from kbroker.client import deletions, maintenance
     from kbroker.client.segments import segments_of
     from kbroker.client.tiers import tiers_of
-    from kbroker.client.topics import topic_state
-    from kbroker.errors import ErrorCode
 
     async with session.cluster() as cluster:
         indexes = await _chosen(cluster, topic, partitions)
+        await _check(cluster, topic, dry_run=dry_run)
+        topic_id = (await cluster.topic(topic)).topic_id
         starts, wanted = await _cuts(cluster, topic, indexes, where)
         cuts = {index: offset for index, offset in wanted.items() if offset > starts[index]}
         if not dry_run:
-            count = sum(offset - starts[index] for index, offset in cuts.items())
+            doomed = {index: range(starts[index], offset) for index, offset in cuts.items()}
+            if is_asking(yes=session.yes):
+                warn(await deletions.record_deletion_warnings(cluster, topic, doomed))
+            count = sum(map(len, doomed.values()))
             session.confirm(f"permanently delete about {counted(count, 'record')} from {topic}?")
         segments = await segments_of(cluster, topic)
-        tiers = await tiers_of(
-            cluster, [topic], {each.leader_id for each in (await cluster.topic(topic)).partitions}
-        )
+        present = await cluster.topic(topic)
+        if present.topic_id != topic_id:
+            raise Failure(
+                f"nothing was deleted, because {topic} was deleted and created again in the meantime. Check the new "
+                "topic, and run the command again"
+            )
+        tiers = await tiers_of(cluster, [topic], {each.leader_id for each in present.partitions})
         results = {} if dry_run else await maintenance.delete_records(cluster, topic, cuts)
         errors = [each for each in results.values() if not isinstance(each, int)]
-        is_copy = bool(errors) and (await topic_state(cluster, topic)).is_mirrored
         # Fetch the segments again, because the last segment is kept if it has received new records meanwhile.
         if results and segments is not None:
             segments = segments.updated(await segments_of(cluster, topic) or segments)
@@ -194,23 +202,27 @@ async def delete_records(
                 err=True,
             )
         click.echo(_space_in_words(rows, segments, dry_run=dry_run, is_tiered=bool(tiers)), err=True)
-    if errors and errors[0].code == ErrorCode.POLICY_VIOLATION:
-        if is_copy:
-            raise Failure(
-                f"{topic} is a mirror's read-only copy. Promote the topic before you delete its records "
-                "(POLICY_VIOLATION)"
-            )
-        raise Failure(
-            f"cannot delete records from {topic}. Either its cleanup.policy does not include delete, or a "
-            "mirror or restore is still writing to it (POLICY_VIOLATION)"
-        )
     if errors:
-        raise Failure(say(errors[0]))
+        raise Failure(say(deletions.explained_refusal(topic, errors[0])))
     if missing := [str(index) for index in indexes if index not in wanted]:
         raise Failure(
             f"nothing was deleted in partition {', '.join(missing)}. Check the partitions with "
             f"`{session.commands.line('cluster status')}`"
         )
+
+
+async def _check(cluster: Cluster, topic: str, *, dry_run: bool) -> None:
+    """Raise the obstacle to the deletion, if there is one. A dry run only warns of it."""
+    from kbroker.cli.fixes import say
+    from kbroker.client.deletions import check_record_deletion
+    from kbroker.errors import KafkaError
+
+    try:
+        await check_record_deletion(cluster, topic)
+    except KafkaError as error:
+        if not dry_run:
+            raise
+        warn([say(error)])
 
 
 def _space(row: dict[str, Any], segments: TopicSegments | None) -> dict[str, int | None]:

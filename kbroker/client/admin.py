@@ -30,6 +30,7 @@ from kbroker.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -110,6 +111,31 @@ async def delete_topics(cluster: Cluster, names: list[str]) -> list[DeletableTop
     controller = await cluster.controller()
     answer = await controller.ask(DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS), newest=5)
     return list(answer.responses)
+
+
+async def delete_described_topics(
+    cluster: Cluster, topics: Sequence[MetadataResponseTopic]
+) -> dict[str, KafkaError | None]:
+    """Delete exactly these topics, and return each one's error by name. A newer topic of the same name is kept.
+
+    Before Kafka 2.8, topics have no ids and are deleted by name.
+    """
+    names = {bytes(each.topic_id): each.name or "" for each in topics}
+    controller = await cluster.controller()
+    if controller.version(DeleteTopicsRequest) < 6 or not all(map(any, names)):
+        results = await delete_topics(cluster, [each.name or "" for each in topics])
+        return {each.name or "": error_of(each) for each in results}
+    request = DeleteTopicsRequest(
+        topics=[DeleteTopicState(topic_id=id) for id in names], timeout_ms=TIMEOUT_MS
+    )
+    gone = KafkaError(
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        "the topic was already deleted, and a new topic with the same name would not be affected",
+    )
+    return {
+        names[bytes(each.topic_id)]: gone if each.error_code == gone.code else error_of(each)
+        for each in (await controller.ask(request)).responses
+    }
 
 
 async def delete_topic_by_id(cluster: Cluster, topic_id: bytes) -> None:

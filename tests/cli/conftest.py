@@ -19,7 +19,7 @@ from kbroker.children.ports import reserve_port
 from kbroker.cli import main
 from kbroker.cli import produce as produce_module
 from kbroker.cli.diagnosis import probe
-from kbroker.client import cluster, connection, consequences
+from kbroker.client import cluster, connection, consequences, deletions
 from kbroker.observe import logs
 from kbroker.testing import Broker
 from tests.support.acls import PASSWORD
@@ -85,6 +85,7 @@ def cli(broker, monkeypatch):
     monkeypatch.setattr(cluster, "SHORT_WAIT_SECONDS", LIMIT_S)
     monkeypatch.setattr(cluster, "NEXT_ADDRESS_SECONDS", LIMIT_S)
     monkeypatch.setattr(consequences, "GROUP_LOOKUP_SECONDS", LIMIT_S)
+    monkeypatch.setattr(deletions, "LOOKUP_SECONDS", LIMIT_S)
     monkeypatch.setattr(logs, "_outlet", logs.to_logging)  # the mirror and the registry set their own
     monkeypatch.setattr(probe, "STEP_SECONDS_MAX", LIMIT_S)
 

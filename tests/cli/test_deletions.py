@@ -1,0 +1,138 @@
+"""Deletions state their losses and obstacles before they ask, and delete only what the question described."""
+
+import pytest
+
+from kbroker.cli import common, questions
+from kbroker.testing import Broker
+from tests.support.console import commit
+from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_groups import join
+from tests.support.raw_share import TAKES_LETTERS
+
+
+@pytest.fixture
+def prompts(monkeypatch):
+    """Run commands as if typed, and answer yes. Return the questions; `meanwhile` runs while each one is open."""
+
+    class Prompts(list):
+        def meanwhile(self):
+            pass
+
+    def agrees(question):
+        asked.append(question.partition("): ")[2])
+        asked.meanwhile()
+        return True
+
+    asked = Prompts()
+    monkeypatch.setattr(questions, "find_caller", lambda: questions.Caller.TYPED)
+    monkeypatch.setattr(common, "agrees", agrees)
+    return asked
+
+
+@pytest.fixture
+def read(cli, broker):
+    """Create a topic of five records, and a group at each of the given offsets."""
+
+    def read(topic, **offsets):
+        broker.create_topic(topic)
+        for _ in range(5):
+            broker.produce(topic, b"x")
+        for group, offset in offsets.items():
+            cli("group", "reset-offsets", group, "--topic", topic, "--to", offset, "--execute")
+        return topic
+
+    return read
+
+
+def test_deleting_a_topic_counts_its_records_and_names_the_groups_that_lose_offsets(
+    cli, broker, read, prompts
+):
+    read("doomed", doomed_a=1, doomed_b=5)
+    read("doomed-not", doomed_c=1)
+
+    done = cli("topic", "delete", "doomed")
+
+    assert [
+        "warning: topic doomed: about 5 records will be deleted with it",
+        "warning: the committed offsets of groups doomed_a, doomed_b in doomed will be deleted",
+    ] == done.err.splitlines()[:-1]
+    assert (["delete doomed and all records in it?"], False) == (prompts, "doomed" in broker.topics())
+
+
+def test_deleting_a_dead_letter_topic_says_that_its_jobs_are_lost(cli, broker, prompts):
+    broker.create_topic("doomed-letters", config=TAKES_LETTERS)
+
+    assert (
+        "failed jobs that are recorded in it cannot be resent" in cli("topic", "delete", "doomed-letters").err
+    )
+
+
+def test_a_missing_topic_is_not_part_of_the_question(cli, topic, prompts):
+    assert "nowhere: there is no such topic" in cli("topic", "delete", "nowhere", topic, code=1).err
+    cli("topic", "delete", "nowhere", "--if-exists")
+
+    assert [f"delete {topic} and all records in it?"] == prompts
+
+
+@pytest.mark.slow
+def test_nothing_is_asked_if_the_brokers_delete_no_topics(cli, prompts):
+    with Broker({"delete.topic.enable": False}) as broker:
+        done = cli("topic", "delete", broker.create_topic("kept"), "-b", broker.bootstrap_servers, code=1)
+
+    assert ([], True) == (prompts, "delete.topic.enable=false" in done.err)
+
+
+@pytest.mark.parametrize(
+    "verb", [["delete"], ["delete-records", "--before", "end"]], ids=lambda verb: verb[0]
+)
+def test_a_topic_that_is_recreated_during_the_question_is_kept(cli, broker, topic, prompts, verb):
+    def recreate():
+        broker.delete_topic(topic)
+        broker.produce(broker.create_topic(topic, 3), b"new", partition=0)
+
+    broker.produce(topic, b"old", partition=0)
+    prompts.meanwhile = recreate
+
+    cli("topic", *verb, topic, code=1)
+
+    assert [b"new"] == [each.value for each in broker.records(topic)]
+
+
+def test_deleting_records_names_only_the_groups_that_have_not_read_them(cli, read, prompts):
+    read("trimmed", trimmed_behind=2, trimmed_ahead=3)
+
+    done = cli("topic", "delete-records", "trimmed", "--before", 3)
+
+    assert "warning: some of these records have not been read by group trimmed_behind\n" in done.err
+
+
+def test_deleting_records_of_a_compacted_topic_fails_without_a_question(cli, broker, prompts):
+    topic = broker.create_topic("only-compacted", config={"cleanup.policy": "compact"})
+    broker.produce(topic, b"v", key=b"k")
+
+    refused = cli("topic", "delete-records", topic, "--before", "end", code=1)
+    previewed = cli("topic", "delete-records", topic, "--before", "end", "--dry-run")
+
+    assert [] == prompts
+    for done in refused, previewed:
+        assert "Add delete to its cleanup.policy" in done.err
+
+
+def test_only_groups_without_members_are_part_of_the_question(cli, broker, read, prompts):
+    read("left", left_idle=2)
+    with RawClient(address_of(broker.bootstrap_servers)) as raw:
+        join(raw, "left_busy")
+
+        done = cli("group", "delete", "left_busy", "left_idle", code=1)
+
+    assert (["delete left_idle with all committed offsets?"], "deleted left_idle\n") == (prompts, done.out)
+    assert "group left_idle will lose its offsets in 1 partition of topic left" in done.err
+    assert "group left_busy has a member (Stable)" in done.err
+
+
+def test_a_group_that_moves_during_the_question_is_kept(cli, broker, read, prompts):
+    read("moving", moving=1)
+    prompts.meanwhile = lambda: commit(broker.bootstrap_servers, "moving", "moving", 4)
+
+    assert "has committed other offsets" in cli("group", "delete", "moving", code=1).err
+    assert "moving" in cli("group", "list").out
