@@ -17,7 +17,7 @@ from kbroker.client import groups
 from kbroker.client.admin import LATEST, Place, known_offsets
 from kbroker.client.batches import Damaged, body_of, records_and_damage
 from kbroker.client.cluster import Cluster
-from kbroker.client.consumer import Chunk, Consumer, Gap, name_of
+from kbroker.client.consumer import Chunk, Consumer, Gap, name_of, unreadable_text
 from kbroker.client.errors import ClientError
 from kbroker.client.isolation import READ_UNCOMMITTED
 from kbroker.client.membership import Member, Rebalance
@@ -78,11 +78,17 @@ class Reader:
         """Read from the offsets in `starts` up to those in `ends`, or indefinitely if `ends` is None."""
         open_places = {place for place in starts if ends is None or starts[place] < ends[place]}
         self.written = dict(starts)
+
+        def fail_unless_past_end(place: Place, offset: int) -> None:
+            if ends is None or offset < ends[place]:
+                raise ClientError(unreadable_text(place, offset))
+
         consumer = Consumer(
             self.cluster,
             {place: starts[place] for place in open_places},
             isolation=self._isolation,
             on_stall=lambda words: click.echo(words, err=True),
+            on_unreadable=fail_unless_past_end,
         )
         if not open_places:
             return

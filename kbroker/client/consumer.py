@@ -29,7 +29,8 @@ ANSWER_BYTES = 16 << 20
 PARTITION_BYTES = 4 << 20
 # Fetching from a leader pauses while this many of its responses are unprocessed.
 ANSWERS_MAX = 2
-# A stall is reported if tiered records have not arrived after this time. Reading continues.
+# A stall is reported if records have not arrived after this time. That is long enough for a damaged replica to hand
+# over its leadership.
 STALL_SECONDS = 10.0
 
 _RETRY = frozenset(
@@ -71,7 +72,9 @@ class _Answer:
 class Consumer:
     """Reads partitions from the given offsets until the caller stops iterating.
 
-    `on_stall` is called with a message, once per offset, if tiered records do not arrive.
+    `on_stall` is called with a message, once per offset, if tiered records do not arrive. `on_unreadable` is called
+    with the partition and the offset if the leader keeps failing to read its own log there. Reading continues unless the
+    callback raises.
     """
 
     def __init__(
@@ -81,12 +84,14 @@ class Consumer:
         *,
         isolation: int = READ_UNCOMMITTED,
         on_stall: Callable[[str], None] | None = None,
+        on_unreadable: Callable[[Place, int], None] | None = None,
     ) -> None:
         self.positions = dict(positions)  # the next offset to yield in each partition
         self._cluster = cluster
         self._isolation = isolation
         self._asked = dict(positions)  # the next offset to fetch in each partition
         self._on_stall = on_stall
+        self._on_unreadable = on_unreadable
         # The time since which each partition has returned no records although it has some. It is set to infinity once
         # the stall has been reported.
         self._empty_since: dict[Place, float] = {}
@@ -197,6 +202,8 @@ class Consumer:
                 else "the bucket is slow or does not respond. See the leader's log"
             )
             self._on_stall(f"waiting for offset {offset} of {name_of(place)}: {why}")
+        elif part.error_code and self._on_unreadable is not None:
+            self._on_unreadable(place, offset)
 
     async def _skip_gap(self, place: Place) -> None:
         """After OFFSET_OUT_OF_RANGE, skip to the log start offset.
@@ -220,6 +227,15 @@ class Consumer:
         self._asked[place] = batches[-1].next_offset
         answer.chunks += 1
         self._ready.put_nowait((Chunk(place, start, batches, part.high_watermark, aborted), answer))
+
+
+def unreadable_text(place: Place, offset: int) -> str:
+    """Return the message for a Fetch of a local offset that fails with KAFKA_STORAGE_ERROR."""
+    return (
+        f"{name_of(place)} cannot be read at offset {offset}, because the leader's log is damaged or its disk is "
+        "failing. If the leader has logged `damaged batch not sent`, continue at the `skip_to` offset in that line. "
+        "See docs/bad-disk.md#a-log-is-damaged"
+    )
 
 
 def name_of(place: Place) -> str:

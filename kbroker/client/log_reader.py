@@ -16,11 +16,13 @@ from typing import NamedTuple
 
 from kbroker.client.admin import EARLIEST, LATEST, Place, known_offsets
 from kbroker.client.cluster import Cluster
-from kbroker.client.consumer import name_of
+from kbroker.client.consumer import name_of, unreadable_text
 from kbroker.client.errors import error_about
 from kbroker.client.fetch_results import FetchResult, Outcome
 from kbroker.client.fetching import read_partition
 from kbroker.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
+from kbroker.client.tiers import may_be_remote
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import RecordBatch
 
 # The maximum size of a Fetch response. A broker still sends the complete first batch if that batch is larger.
@@ -187,6 +189,10 @@ class LogReader:
             isolation=isolation,
             remote_seconds_max=REMOTE_SECONDS_MAX,
         )
+        if part.error_code == ErrorCode.KAFKA_STORAGE_ERROR and not await may_be_remote(
+            await self._cluster.leader(*place), place, offset
+        ):
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, unreadable_text(place, offset))
         if part.outcome is Outcome.ERROR:
             raise error_about(f"{name_of(place)} cannot be read", part.error_code)
         return part

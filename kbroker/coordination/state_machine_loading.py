@@ -174,7 +174,8 @@ class Loading:
         self._end_offset = min(self._end_offset, partition.log.end)
         region = None
         if self._next_offset < self._end_offset:
-            region = partition.read(self._next_offset, LOAD_BYTES, at_least_one=True)
+            # Read damaged batches too, because loading checks each batch itself and may skip it.
+            region = partition.read(self._next_offset, LOAD_BYTES, at_least_one=True, intact=False)
         if region is not None:
             if self._may_be_whole_elsewhere(self._next_offset):
                 check_edges(partition.log, region, self._next_offset, gaps=True)

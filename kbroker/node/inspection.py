@@ -35,7 +35,7 @@ async def damaged_replicas(
         expected = directory.expected(tp, topic_id, config, replaceable=True)
         log = yield from directory.opening(tp, topic_id, config, expected=expected)
         if log.lost:
-            log.damaged(Damaged(0, "it is missing records that were flushed"))
+            log.damaged(Damaged(0, "it is missing records"))
             damaged[tp] = topic_id
         elif not _ends_well(log, topic.partitions[tp.partition], services.node_id):
             damaged[tp] = topic_id

@@ -185,9 +185,7 @@ class Registration:
                 logger.error("damaged log is served: no other replica is in sync", partition=str(tp))
                 self._directory.release_log(tp)  # `open_partitions` reopens the log
             else:
-                self._directory.put_aside(
-                    tp, "it is missing records that were flushed, and will be fetched from its leader"
-                )
+                self._directory.put_aside(tp, "it is missing records, and will be fetched from its leader")
 
     def _replicas_of(self, tp: TopicPartition) -> tuple[int, ...]:
         """Return a partition's replicas, or an empty tuple if the partition does not exist."""

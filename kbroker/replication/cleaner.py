@@ -332,6 +332,7 @@ class Cleaner:
             return
         if isinstance(error, Uncleanable):
             self._uncleanable.add(partition)
+            partition.log.mark_damaged()
             logger.error(
                 "log cannot be compacted", partition=str(partition.tp), why=str(error), see="docs/bad-disk.md"
             )

@@ -246,6 +246,10 @@ class PartitionLog(WrittenLog):
     def open(self, found: FoundLog, verdict: Verdict) -> Work[None]:
         """Initialize the log from the files that recovery has `found`. Startup has already synced them (rule 17)."""
         restarts = verdict.action is Action.RESTART
+        if found.has_damage_mark:
+            self._folder.mark_found()
+        if found.damaged_at is not None:
+            self.mark_damaged()
         self.segment_list.open(found.segments)
         self.end = self.flushed = found.end if restarts else verdict.end
         self.writer.continue_at(self.end)
@@ -708,12 +712,22 @@ class PartitionLog(WrittenLog):
     # -- reading
 
     def read(
-        self, offset: int, *, up_to: int, max_bytes: int, min_one: bool = True, wait: bool = True
+        self,
+        offset: int,
+        *,
+        up_to: int,
+        max_bytes: int,
+        min_one: bool = True,
+        wait: bool = True,
+        intact: bool = False,
     ) -> Region | None:
         """Find whole batches in one segment, from the batch that contains `offset` to below offset `up_to`.
 
         Return None if there is nothing to read. With `min_one`, the first batch is included even if it exceeds
         `max_bytes`. Without `wait`, raises NotCached if batch headers would have to be read from the disk.
+
+        Pass `intact` if the batches are for a consumer. If the log is marked as damaged, the region then ends before
+        the first damaged batch, and a read that begins at such a batch raises KafkaError.
         """
         readable = self.writer.readable
         if up_to > readable:
@@ -725,7 +739,13 @@ class PartitionLog(WrittenLog):
         if max_bytes <= 0 and not min_one:
             return None
         try:
-            return self.find(offset, up_to, max_bytes, min_one, wait)
+            region = self.find(offset, up_to, max_bytes, min_one, wait)
+            mark = self._folder.damage_mark
+            if mark is not None and intact and region is not None:
+                from kbroker.storage.segments.read_check import keep_intact
+
+                keep_intact(self, region, offset, logged=mark.refused, wait=wait)
+            return region
         except scan.Damaged as error:
             raise self.damaged(error) from error
         except OSError as error:
@@ -810,6 +830,8 @@ class PartitionLog(WrittenLog):
             error.filename == each.paths[0] for each in self.segments
         )
         self.health.read_failed(self.tp, error, removed=removed)
+        if self.health.is_damaged(self.tp):
+            self.mark_damaged()
         return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} cannot be read: {error}")
 
     def hole_met(self, segment: Segment, offset: int, next_base: int) -> None:
@@ -820,5 +842,20 @@ class PartitionLog(WrittenLog):
 
     def damaged(self, error: scan.Damaged) -> KafkaError:
         """Report damage in the middle of the log, and return the error for the client. The damaged data is kept."""
-        self.health.damage_found(self.tp, error.position, error.why)
+        self._folder.report_damage(error.position, error.why)
         return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is damaged: {error.why}")
+
+    @property
+    def damage_reports(self) -> int:
+        """The number of reports of damage since the log was opened or last found intact."""
+        mark = self._folder.damage_mark
+        return 0 if mark is None else mark.reports
+
+    def mark_damaged(self) -> None:
+        """Check the batches that consumers read from now on, also after a restart. This does not request a repair."""
+        self._folder.mark_damaged()
+
+    def found_intact(self, damage_reports: int) -> None:
+        """Remove the damage mark after a check of the entire log. `damage_reports` is from when the check began."""
+        if damage_reports == self.damage_reports:
+            self._folder.unmark_damaged()

@@ -71,7 +71,9 @@ def sift(
             skips, skipped = skips + 1, skipped + size
             if last.next_offset >= up_to or skips == SKIPS_MAX or skipped >= COPY_BYTES:
                 return Sifted(bare_header(last), source, True, headers)
-            found = log.read(last.next_offset, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait)
+            found = log.read(
+                last.next_offset, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait, intact=True
+            )
             if found is None:
                 return Sifted(bare_header(last), source, True, headers) if min_one else None
             region = found
@@ -99,7 +101,7 @@ def _size_before_emptied(region: Region, wait: bool) -> tuple[int, int]:
         if size == HEADER_BYTES or count == HEADERS_MAX:
             return at, count
         if size < HEADER_BYTES:
-            # Stop at a damaged batch and send it unfiltered. The consumer will detect the damage.
+            # Stop at a damaged batch and send it unfiltered. The broker has not found this damage yet.
             break
         at, count = at + size, count + 1
     return region.size, count

@@ -10,6 +10,7 @@ import pytest
 from kbroker.cluster.commands import DeleteTopics
 from kbroker.config import ResourceType
 from kbroker.cooperative import SLICE
+from kbroker.errors import KafkaError
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record, split_batches
 from kbroker.replication import cleaner as cleaner_module
 from kbroker.replication.append_waiters import COMMITTED
@@ -66,7 +67,7 @@ def look(hosted: InMemoryBroker, times: int = 1) -> None:
 
 def offsets(partition: Partition) -> list[int]:
     found, offset = [], partition.log.start
-    while (region := partition.read(offset, MIB, at_least_one=True)) is not None:
+    while (region := partition.read(offset, MIB, at_least_one=True, intact=False)) is not None:
         for one in split_batches(memoryview(region_bytes(region))):
             found += [each.offset for each in decode_records(one)]
             offset = one.next_offset
@@ -444,6 +445,8 @@ def test_a_damaged_log_is_not_tried_again(hosted):
 
     assert before == hosted.disk.operations
     assert list(range(12)) == offsets(partition)
+    with pytest.raises(KafkaError, match="its CRC is wrong"):
+        partition.read(0, MIB, at_least_one=True)
 
 
 def test_many_keys_take_rounds_one_after_the_other():

@@ -32,7 +32,7 @@ class LogCheck:
     """A check of about `size` bytes of a log, from `offset` up to the log's current end or the first damage.
 
     The caller repeatedly runs `verify` on `self.stretch`, the next byte range, in a thread, and passes the result to
-    `go_on`. Damage is reported to the log.
+    `go_on`. Damage is reported to the log, and a check that finds the entire log intact removes its damage mark.
 
     `hint` is the location of a batch at which to begin. If the check fails there, it restarts at the beginning of that
     segment. With `with_aborted`, each segment's index of aborted transactions is checked too.
@@ -51,7 +51,7 @@ class LogCheck:
         self.whole: bool | None = None  # whether the log is intact, or None until the check has ended
         self.stretch: Stretch | None = None  # the next byte range to verify
         self.place = Place(0, 0, 0)  # where the next byte range to verify begins
-        self._steps = self._stretches(log, offset, size, hint)
+        self._steps = self._check(log, offset, size, hint)
         self.go_on(None)
 
     def cancel(self) -> None:
@@ -64,6 +64,16 @@ class LogCheck:
             self.stretch = next(self._steps) if found is None else self._steps.send(found)
         except StopIteration as end:
             self.stretch, self.whole = None, end.value
+
+    def _check(
+        self, log: PartitionLog, offset: int, size: float, hint: Place | None
+    ) -> Generator[Stretch, Verified, bool]:
+        is_complete = offset <= log.start and size == inf and (hint is None or not hint.position)
+        damage_reports = log.damage_reports
+        is_whole = yield from self._stretches(log, offset, size, hint)
+        if is_whole and is_complete:
+            log.found_intact(damage_reports)
+        return is_whole
 
     def _stretches(
         self, log: PartitionLog, offset: int, size: float, hint: Place | None

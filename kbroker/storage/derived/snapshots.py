@@ -239,7 +239,7 @@ def _scan(
                 next(scan.check(segment.file, batch.position, batch.position + batch.size))
                 yield batch.size // ITEM_BYTES
         except scan.Damaged as error:
-            folder.context.health.damage_found(folder.tp, error.position, f"{segment.file.path}: {error.why}")
+            folder.report_damage(error.position, f"{segment.file.path}: {error.why}")
 
 
 def _recall(segments: list[Segment], offset: int, states: ProducerStates) -> None:

@@ -379,7 +379,7 @@ class TransactionFiles:
         skipped = Skipped(min([damage.offset, *open_from]), damage.offset, damage.end)
         self._skipped.setdefault((segment.base, damage.position), skipped)
         why = f"{segment.file.path}: {damage.why}; {unknown_outcome(skipped)}"
-        self._folder.context.health.damage_found(self._folder.tp, damage.position, why)
+        self._folder.report_damage(damage.position, why)
 
     def _lost_markers(self, segment: Segment, pages: Pages, more: AbortedIndex) -> Work[set[int]]:
         """Return the offsets of the abort markers that are listed in `pages` or `more`, but are no longer in the segment.

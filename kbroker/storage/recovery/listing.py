@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from kbroker.storage.damage_mark import MARK_FILE
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.segment import (
     ABORTED,
@@ -35,6 +36,7 @@ class FoundLog(NamedTuple):
     # Whether the folder has an `aborted-checksums` file. If so, the log may have aborted transactions, even if no
     # `.txnindex` file was found.
     had_aborted: bool = False
+    has_damage_mark: bool = False
     end: int = 0
     trusted: int = 0  # indexes, epochs and transactions are saved up to this offset
     checked: bool = False  # whether the batches from `trusted` on were read
@@ -99,7 +101,12 @@ def find_segments(disk: Disk, folder: str, config: TopicConfig, *, known: int = 
         empty.remove()  # left by a failed roll, so removing it creates no hole
         segments.remove(empty)
     return FoundLog(
-        folder, segments, _offsets(names, SNAPSHOT), _offsets(names, ABORTED), ABORTED_CHECKSUMS in names
+        folder,
+        segments,
+        _offsets(names, SNAPSHOT),
+        _offsets(names, ABORTED),
+        ABORTED_CHECKSUMS in names,
+        MARK_FILE in names,
     )
 
 

@@ -1,0 +1,175 @@
+"""Checks the batches that a consumer is about to get from a log that has a `DamageMark`.
+
+A batch must have a valid CRC. The CRC does not cover the base offset, so the batch must also fit between its neighbors:
+
+- In a log without gaps, it must continue the previous batch or be continued by the next one. One side is enough,
+  because the other neighbor may be the damaged batch.
+- In a compacted log, it must overlap neither neighbor. Both batches of an overlap are refused, because either may have
+  the wrong offset.
+
+Leader epochs are not checked. A mismatch may be the fault of `leader-epoch-checkpoint`, and would then make intact
+records unreadable.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+from kbroker.observe import logs
+from kbroker.storage.segments import scan
+
+if TYPE_CHECKING:
+    from kbroker.model import TopicPartition
+    from kbroker.storage.segments.region import Region
+    from kbroker.storage.segments.segment import Segment
+
+logger = logs.get_logger("storage")
+
+# One read checks about this many bytes, and at most BATCHES_MAX batches. The check runs on the event loop, where either
+# amount takes a millisecond or two. The next fetch continues from there.
+BYTES_MAX = 1 << 20
+BATCHES_MAX = 1000
+# The maximum number of refused batches to log for one log. Further batches are refused without a log line.
+LOGGED_MAX = 100
+
+_MANUAL = "docs/bad-disk.md#if-the-partition-has-one-replica"
+
+
+class CheckedLog(Protocol):
+    """The part of a `PartitionLog` that the check uses."""
+
+    @property
+    def tp(self) -> TopicPartition: ...
+    @property
+    def segments(self) -> list[Segment]: ...
+    @property
+    def readable(self) -> int: ...
+    @property
+    def may_have_gaps(self) -> bool: ...
+
+
+class _Source(NamedTuple):
+    """The segment that a region is in."""
+
+    segment: Segment
+    end: int  # the offset that follows the segment's readable batches
+    wait: bool  # whether a read may block on the disk
+
+    def base_at(self, position: int) -> int | None:
+        """Return the base offset of the batch at `position`, `end` after the last one, or None at an invalid header."""
+        file = self.segment.file
+        headers = scan.walk(file, position, min(self.segment.size, file.size), wait=self.wait)
+        try:
+            return next((batch.base for batch in headers), self.end)
+        except scan.Damaged:
+            return None
+
+    def end_before(self, position: int) -> int:
+        """Return the offset that follows the batch before `position`, or the segment's base offset if it is unknown."""
+        segment = self.segment
+        assert segment.index is not None
+        end = segment.base
+        with suppress(scan.Damaged):
+            at = segment.index.floor_position(position - 1)
+            for batch in scan.walk(segment.file, at, position, wait=self.wait):
+                end = batch.last + 1
+        return end
+
+    def offset_after(self, position: int, offset: int) -> int:
+        """Return the first offset above `offset` at which a reader gets past the damaged batch at `position`."""
+        segment = self.segment
+        assert segment.index is not None
+        at = bisect_right(segment.index.positions, position)
+        indexed = segment.base + segment.index.offsets[at] if at < len(segment.index) else self.end
+        # A reader finds its batch by scanning from an index entry. If the damaged header ends or misleads that scan,
+        # nothing is readable before the next entry.
+        with suppress(scan.Damaged):
+            headers = scan.walk(segment.file, position, min(segment.size, segment.file.size), wait=self.wait)
+            damaged, *following = islice(headers, 2)
+            if following and offset < (after := max(following[0].base, damaged.last + 1)) <= indexed:
+                return after
+        return indexed
+
+
+def keep_intact(
+    log: CheckedLog, region: Region, offset: int, *, logged: set[tuple[int, int]], wait: bool
+) -> None:
+    """Shorten `region`, which must just have been read from `offset`, so that it has only checked, intact batches.
+
+    `logged` collects the (segment base offset, file position) of the refused batches, so that each is logged once.
+
+    Raises Damaged if its first batch is damaged, and OSError if it cannot be read. Without `wait`, raises NotCached
+    instead of reading from the disk.
+    """
+    segments = log.segments
+    number = max(bisect_right(segments, offset, key=lambda segment: segment.base) - 1, 0)
+    while segments[number].file is not region.file:
+        number += 1
+    end = segments[number + 1].base if number + 1 < len(segments) else log.readable
+    source = _Source(segments[number], end, wait)
+    try:
+        size = _size_in_place(source, _with_valid_crc(region, wait), offset, gaps=log.may_have_gaps)
+    except scan.Damaged as damage:
+        place = (source.segment.base, region.at)
+        if place not in logged and len(logged) < LOGGED_MAX:
+            logger.error(
+                "damaged batch not sent",
+                partition=str(log.tp),
+                offset=offset,
+                skip_to=source.offset_after(region.at, offset),
+                see=_MANUAL,
+            )
+            logged.add(place)
+        raise scan.Damaged(region.at, f"{region.file.path}: {damage.why}") from None
+    if size < region.size:
+        region.shorten_to(size)
+
+
+def _with_valid_crc(region: Region, wait: bool) -> list[scan.Checked]:
+    """Return the region's first batches, up to a limit, a damaged batch or an uncached one. Raises if there are none."""
+    batches: list[scan.Checked] = []
+    read = partial(_read, region, wait)
+    try:
+        for batch in scan.check_by(
+            read, region.at, region.at + region.size, BYTES_MAX, region.at + BYTES_MAX
+        ):
+            batches.append(batch)
+            if len(batches) == BATCHES_MAX or batch[0] + batch[1] >= region.at + BYTES_MAX:
+                break
+    except (scan.Damaged, scan.NotCached):
+        if not batches:
+            raise
+    return batches
+
+
+def _size_in_place(source: _Source, batches: list[scan.Checked], offset: int, *, gaps: bool) -> int:
+    """Return the size of the first batches whose offsets fit their neighbors. Raises Damaged if there are none."""
+    start, _, first_base, *_ = batches[0]
+    expected = offset if first_base == offset else source.end_before(start)
+    next_bases = [*(batch[2] for batch in batches[1:]), source.base_at(batches[-1][0] + batches[-1][1])]
+    size = 0
+    for (_, length, base, last, *_), next_base in zip(batches, next_bases, strict=True):
+        if gaps:
+            fits = expected <= base and last < (source.end if next_base is None else next_base)
+        else:
+            fits = base == expected or last + 1 == next_base
+        if not fits:
+            if size:
+                break
+            raise scan.Damaged(start, f"a batch has offsets {base} to {last}, which do not fit its neighbors")
+        size, expected = size + length, last + 1
+    return size
+
+
+def _read(region: Region, wait: bool, at: int, size: int) -> memoryview:
+    view = memoryview(bytearray(size))
+    try:
+        return view[: region.file.read_into(view, at, wait=wait)]
+    except BlockingIOError:
+        if wait:
+            raise
+        raise scan.NotCached(region.file, at, size) from None

@@ -1,0 +1,93 @@
+"""No kind of consumer gets a batch that the broker has found to be damaged, and each can be moved past it."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+
+from kbroker.cli import main
+from kbroker.client import consumer
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.protocol.records import split_batches
+from kbroker.testing import Broker
+from tests.support.peers import Endpoint
+from tests.support.raw_client import RawClient, address_of, fetch_request
+from tests.support.raw_share import Queue, configure
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.slow
+
+# The values are large enough to be sent straight from the file.
+VALUES = [b"amount=%d00" % number + b" " * 300_000 for number in range(1, 4)]
+
+
+@pytest.fixture(scope="module")
+def broker(tmp_path_factory):
+    """A broker that was restarted after its scrubber had found a flipped bit at offset 1 of `orders` and `compacted`."""
+    data, scrubbing = (
+        tmp_path_factory.mktemp("data"),
+        {"kbroker.scrub.interval.ms": 1000, "kbroker.scrub.bytes.per.second": 1 << 30},
+    )
+    with Broker(scrubbing, data_dir=data) as running:
+        for topic, policy in (("orders", "delete"), ("compacted", "compact")):
+            running.create_topic(topic, config={"cleanup.policy": policy})
+            for value in VALUES:
+                running.produce(topic, value, key=value[:10])
+        running.restart()
+        for path in running.data_dir.glob("[oc]*-0/*.log"):
+            with path.open("r+b") as file:
+                file.seek(path.read_bytes().rindex(b"amount=200"))
+                file.write(b"amount=600")
+        eventually(lambda: len(list(running.data_dir.glob("*/check-crcs"))) == 2)
+    with Broker({"kbroker.scrub.bytes.per.second": 0}, data_dir=data) as restarted:
+        yield restarted
+
+
+@pytest.mark.parametrize("topic", ["orders", "compacted"])
+@pytest.mark.parametrize("isolation_level", [0, 1])
+def test_a_fetch_gets_the_batches_around_the_damaged_one(broker, topic, isolation_level):
+    def fetched(offset):
+        request = fetch_request(topic, offset, isolation_level=isolation_level)
+        [part] = client.ask(request, 12).responses[0].partitions
+        batches = split_batches(memoryview(bytearray(part.records or b"")))
+        return part.error_code, [each.base_offset for each in batches]
+
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        assert [(0, [0]), (ErrorCode.KAFKA_STORAGE_ERROR, []), (0, [2])] == list(map(fetched, range(3)))
+
+
+def test_a_share_group_stops_at_the_damaged_batch_until_it_is_reset(broker):
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        topic_id = (
+            client.ask(MetadataRequest(topics=[MetadataRequestTopic(name="orders")]), 12).topics[0].topic_id
+        )
+    with Queue(Endpoint(broker.bootstrap_servers), "orders", topic_id=topic_id) as queue:
+        configure(queue.at, "orders", auto_offset_reset="earliest")
+        worker = queue.worker()
+        assert [(0, 0, 1)] == worker.take()
+
+        worker.send_fetch()
+        [part] = worker.client.receive().responses[0].partitions
+        assert (ErrorCode.KAFKA_STORAGE_ERROR, []) == (part.error_code, part.acquired_records)
+
+        worker.leave()
+        run(broker, "group", "reset-offsets", "orders", "--topic", "orders:0", "--to", "2", "--execute")
+        assert [(2, 2, 1)] == queue.worker().take()
+
+
+def test_consume_fails_at_the_damaged_batch_and_says_how_to_skip_it(broker, monkeypatch):
+    monkeypatch.setattr(consumer, "STALL_SECONDS", 0)
+
+    failed = run(broker, "consume", "orders", "-e", "-f", "%o ")
+
+    assert (1, "0 ") == (failed.exit_code, failed.stdout)
+    assert "orders-0 cannot be read at offset 1" in failed.stderr
+    assert "`skip_to`" in failed.stderr
+    for options, printed in ((("--until", "1"), "0 "), (("--from", "2"), "2 ")):
+        done = run(broker, "consume", "orders", "-e", "-f", "%o ", *options)
+        assert (0, printed) == (done.exit_code, done.stdout)
+
+
+def run(broker, *arguments):
+    return CliRunner().invoke(main, [*arguments, "-b", broker.bootstrap_servers])
