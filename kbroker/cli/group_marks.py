@@ -66,17 +66,22 @@ def catch_up_seconds(group: GroupStanding, rate: float | None) -> int | None:
 
     `rate` is the change in lag per second, so it is negative while the group catches up.
     """
-    if group.lag == 0:
+    if group.is_caught_up:
         return 0
-    if group.lag is None or rate is None or rate > -STEADY_RATE_MAX or group.status is Status.STUCK:
+    if not group.lag or rate is None or rate > -STEADY_RATE_MAX or group.status is Status.STUCK:
         return None
     return max(round(group.lag / -rate), 1)
 
 
 def trend_in_words(group: GroupStanding, rate: float | None) -> str:
     """Return a sentence that says how fast the lag is changing and when the group will catch up."""
-    if group.lag == 0:
+    if group.is_caught_up:
         return "the group has caught up"
+    if group.lag == 0 and group.is_beyond_end:
+        return "a committed offset is beyond the end of its partition, so the group may skip new records"
+    if group.lag == 0:
+        unknown = counted(sum(each.is_unchecked for each in group.partitions), "partition")
+        return f"the lag is unknown in {unknown}, and 0 in the others"
     if rate is None:
         return "measuring how fast the lag changes"
     if abs(rate) < STEADY_RATE_MAX:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from kbroker.client.admin import Place
@@ -71,9 +72,7 @@ class Letter(NamedTuple):
     @property
     def original(self) -> Original | None:
         """The topic, partition and offset of the failed record, or None if the headers do not identify it."""
-        if self.partition is None or self.offset is None or not _TOPIC.fullmatch(self.topic):
-            return None
-        return Original(self.topic, self.partition, self.offset)
+        return _original_in(_header_texts(self.entry.record))
 
     @property
     def has_copy(self) -> bool:
@@ -104,12 +103,23 @@ async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
 
 
 async def newest_letters(
-    cluster: Cluster, topic: str, group: str, count: int, seconds: float, decoder: RecordDecoder
+    cluster: Cluster,
+    topic: str,
+    group: str,
+    count: int,
+    seconds: float,
+    decoder: RecordDecoder,
+    *,
+    sent_at: Mapping[Original, int] | None = None,
 ) -> tuple[list[Letter], bool]:
-    """Return a group's newest dead letters that are found within `seconds`, and whether the topic may have more."""
+    """Return a group's newest dead letters that are found within `seconds`, and whether the topic may have more.
+
+    With `sent_at`, the dead letters for which `is_resent` is true are omitted.
+    """
     partitions = range(len((await cluster.topic(topic)).partitions))
     reader = await LogReader.open(cluster, topic, partitions)
-    browser = Browser(reader, backwards=True, wanted=OfGroup(group), decoder=decoder)
+    wanted = _NotResent(group, sent_at) if sent_at else OfGroup(group)
+    browser = Browser(reader, backwards=True, wanted=wanted, decoder=decoder)
     found = await browser.page({index: each.end for index, each in reader.bounds.items()}, count, seconds)
     has_more = bool(browser.offsets_left(found.cursor)) or len(reader.bounds) < len(partitions)
     return [letter_of(entry) for entry in found.entries], has_more
@@ -133,16 +143,50 @@ class OfGroup:
         return dict(record.headers).get(names.GROUP) == self._group
 
 
+class _NotResent(OfGroup):
+    """A filter for the dead letters of one group whose jobs have not been resent."""
+
+    def __init__(self, group: str, sent_at: Mapping[Original, int]) -> None:
+        super().__init__(group)
+        self._sent_at = sent_at
+
+    def matches(self, partition: int, record: Record) -> bool:
+        """Return whether a record is such a dead letter."""
+        return super().matches(partition, record) and not is_resent(record, self._sent_at)
+
+
+def is_resent(letter: Record, sent_at: Mapping[Original, int]) -> bool:
+    """Return whether a dead letter's job was resent. A dead letter that is newer than the resend is a new failure."""
+    original = _original_in(_header_texts(letter))
+    return original is not None and original in sent_at and letter.timestamp <= sent_at[original]
+
+
 def letter_of(entry: Entry) -> Letter:
     """Parse a record of a dead-letter topic, whose headers identify the failed record and its group."""
-    texts = {name: (value or b"").decode(errors="replace") for name, value in entry.record.headers}
-
-    def number(name: str) -> int | None:
-        text = texts.get(name, "")
-        return int(text) if _NUMBER.fullmatch(text) else None
-
-    numbers = number(names.PARTITION), number(names.OFFSET), number(names.DELIVERY_COUNT)
+    texts = _header_texts(entry.record)
+    partition, offset, deliveries = (
+        _number_in(texts, name) for name in (names.PARTITION, names.OFFSET, names.DELIVERY_COUNT)
+    )
     group = texts.get(names.GROUP, "")
     if len(group.encode()) > STRING_BYTES_MAX:  # too long to be a group id or to be sent in a request
         group = ""
-    return Letter(entry, texts.get(names.TOPIC, ""), *numbers, texts.get(names.MESSAGE, ""), group)
+    return Letter(
+        entry, texts.get(names.TOPIC, ""), partition, offset, deliveries, texts.get(names.MESSAGE, ""), group
+    )
+
+
+def _header_texts(record: Record) -> dict[str, str]:
+    return {name: (value or b"").decode(errors="replace") for name, value in record.headers}
+
+
+def _number_in(texts: Mapping[str, str], name: str) -> int | None:
+    text = texts.get(name, "")
+    return int(text) if _NUMBER.fullmatch(text) else None
+
+
+def _original_in(texts: Mapping[str, str]) -> Original | None:
+    topic = texts.get(names.TOPIC, "")
+    partition, offset = _number_in(texts, names.PARTITION), _number_in(texts, names.OFFSET)
+    if partition is None or offset is None or not _TOPIC.fullmatch(topic):
+        return None
+    return Original(topic, partition, offset)

@@ -170,13 +170,18 @@ class Health:
 
     @property
     def verdict(self) -> str:
-        """The reason why the cluster is not `ok`."""
-        refusing = [each.name for each in self.partitions if each.refuses]
+        """The reason why the cluster is not `ok`, and the page of the manual that helps."""
+        if self._survey.quorum.has_majority:
+            return f"{self.failure}; see docs/broker-down.md"
+        return f"{self.failure}, so {NO_MAJORITY_CURE}"
+
+    @property
+    def failure(self) -> str:
+        """The reason why the cluster is not `ok`, with the offline partitions named first."""
+        refusing = [each.name for each in self.unhealthy if each.refuses]
         reasons = [f"reads or writes are refused by {some(refusing)}"] if refusing else []
         if not self._survey.quorum.has_majority:
-            reasons.append(f"there is no controller, so {NO_MAJORITY_CURE}")
-        elif refusing:
-            reasons.append("see docs/broker-down.md")
+            reasons.append("there is no controller")
         return "; ".join(reasons)
 
     @property

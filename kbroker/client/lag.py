@@ -49,6 +49,11 @@ class Progress(NamedTuple):
         """The topic and partition."""
         return self.topic or "", self.partition or 0
 
+    @property
+    def is_beyond_end(self) -> bool:
+        """Whether the committed offset is above the end offset. The lag is then 0, but new records may be skipped."""
+        return self.committed is not None and self.end is not None and self.committed > self.end
+
 
 class Lags(NamedTuple):
     """The lags of several groups, and the errors of the groups that could not be read, both by group id."""

@@ -35,6 +35,17 @@ def parse(text: str, now_ms: int) -> Position:
     raise ValueError(f"{text!r} is not a valid position. Expected {FORMS}")
 
 
+def is_after(first: Position, second: Position) -> bool:
+    """Return whether one position is after another in any partition. Positions of different kinds are not compared."""
+    if first.offset is not None and second.offset is not None:
+        return first.offset > second.offset
+    if first.last is not None and second.last is not None:
+        return first.last < second.last
+    if first.time_ms is None or second.time_ms is None or {first, second} & {BEGINNING, END}:
+        return False
+    return first.time_ms > second.time_ms
+
+
 def mistaken_end(until: Position, end: int) -> str | None:
     """Return an error message if `until` is an offset beyond `end` that looks like a timestamp, and otherwise None.
 

@@ -120,17 +120,28 @@ class ByShownKey:
     def __init__(self, text: str, decoder: RecordDecoder) -> None:
         self._text, self._folded, self._decoder = text, folded(text).strip(), decoder
         self._stored = _encodings_of(text)
-        self._by_text = ByText(text, decoder)
+        self._binary = self._stored - {text.encode()}
+        self._by_text, self._needle = ByText(text, decoder), Needle(text)
 
     def may_match(self, body: bytes) -> bool:
         """Return whether a batch's decompressed records may contain a matching key."""
-        return self._by_text.may_match(body) or any(each in body for each in self._stored)
+        return self._by_text.may_match(body) or any(each in body for each in self._binary)
 
-    def matches(self, partition: int, record: Record) -> bool:
-        """Return whether the record's key matches. For a JSON key, whitespace outside strings is ignored."""
+    def matches(self, partition: int, record: Record) -> bool | None:
+        """Return whether the record's key matches, or None if the key cannot be decoded.
+
+        For a JSON key, whitespace outside strings is ignored.
+        """
         if record.key in self._stored:
             return True
-        key = self._decoder.key(record)
+        decoder = self._decoder
+        if (
+            decoder.goes_by_marks
+            and not self._needle.may_be_in_parts([record.key or b""])
+            and not decoder.may_use_schemas_for(record)
+        ):
+            return False
+        key = decoder.key(record)
         if key is None:
             return False
         text = visible(key.text)
@@ -138,16 +149,9 @@ class ByShownKey:
             # The comparison is case-sensitive.
             return _compact(text) == _compact(self._text)
         # A schema's string type is displayed with JSON quotes.
-        return text == self._text or (bool(key.schema_name) and text == f'"{self._text}"')
-
-    def usual_partitions(self, count: int) -> set[int]:
-        """Return the partitions that standard producers choose for the key.
-
-        For a JSON object or array, whose bytes vary, return all partitions.
-        """
-        if self._folded.startswith(("{", "[")):
-            return set(range(count))
-        return {partition for each in self._stored for partition in ByKey(each).usual_partitions(count)}
+        if text == self._text or (key.schema_name and text == f'"{self._text}"'):
+            return True
+        return None if key.form is Form.HEX and key.reason else False
 
 
 def _compact(text: str) -> str:

@@ -72,6 +72,16 @@ class Standing(NamedTuple):
         return 0 if self.unread is not None and self.unread.offset is None else self.progress.lag
 
     @property
+    def is_beyond_end(self) -> bool:
+        """Whether the committed offset is above the end offset."""
+        return self.progress.is_beyond_end
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether the group is known to have read all of this partition."""
+        return self.lag == 0 and not self.is_beyond_end
+
+    @property
     def is_marked(self) -> bool:
         """Whether the group is stuck, behind or inactive in this partition."""
         return self.status in _MARKED
@@ -94,6 +104,16 @@ class GroupStanding(NamedTuple):
     is_recent: bool  # all unread records are younger than BEHIND_SECONDS
     status: Status | None
     unreadable: frozenset[str]  # topics for which the user has no READ permission
+
+    @property
+    def is_beyond_end(self) -> bool:
+        """Whether a committed offset is above its partition's end offset."""
+        return any(each.is_beyond_end for each in self.partitions)
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether the group is known to have read everything. A `lag` of 0 covers only the partitions with a known lag."""
+        return self.lag == 0 and not any(each.is_unchecked or each.is_beyond_end for each in self.partitions)
 
     @property
     def is_marked(self) -> bool:

@@ -2,9 +2,12 @@
 
 import json
 
+from confluent_kafka import Producer
 from playwright.sync_api import expect
 
+from tests.support.console import LIMIT_S
 from tests.support.serialized import JAVA
+from tests.support.waiting import eventually
 
 
 def test_records_of_other_programs_are_readable_and_what_is_copied_finds_them(
@@ -46,6 +49,89 @@ def test_the_row_of_a_gap_stays_while_the_tail_goes_on(page, topic, send):
     expect(page.locator(".offset").first).to_have_text("69")
 
 
+def test_download_and_send_act_on_a_search_that_was_only_typed(page, topic, send):
+    send(b"paid", b"cancelled", b"paid")
+    page.goto(f"/topics/{topic}")
+    page.get_by_role("searchbox").fill("paid")
+
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Download").click()
+    page.get_by_role("button", name="Send to a topic").click()
+
+    assert 2 == len(download.value.path().read_bytes().splitlines())
+    expect(page.get_by_role("heading", level=1)).to_have_text("Send 2 records to a topic")
+    expect(page.locator("#selected")).to_contain_text("that contain the text paid")
+
+
+def test_a_tail_takes_a_new_search_and_goes_on_until_it_is_stopped(page, topic, send):
+    page.goto(f"/topics/{topic}?from=1&until=2")
+    page.get_by_role("button", name="Live tail").click()
+    expect(page.locator("#tail")).to_contain_text("Only the newest 200 rows are kept")
+    page.get_by_role("searchbox").fill("paid")
+    with page.expect_navigation():
+        page.get_by_role("button", name="Show").click()
+
+    send(b"paid", b"cancelled", b"paid")
+
+    expect(page.locator(".offset")).to_have_text(["2", "0"])
+    page.get_by_role("button", name="Stop live tail").click()
+    expect(page.locator("#progress")).to_contain_text("Found 2 records.")
+
+
+def test_a_tail_drops_the_rows_of_a_topic_that_was_recreated(page, broker, topic, send):
+    send(b"old", b"old")
+    page.goto(f"/topics/{topic}?live=1")
+    expect(page.locator(".value")).to_have_text(["old"] * 2)
+
+    broker.delete_topic(topic)
+    broker.create_topic(topic)
+    for _ in range(3):
+        broker.produce(topic, b"new")
+
+    expect(page.locator(".value")).to_have_text(["new"] * 3)
+    expect(page.locator("#recreated")).to_be_visible()
+
+
+def test_a_failed_send_is_continued_without_the_refused_record(page, broker, topic, send):
+    target = broker.create_topic(f"{topic}-small", config={"max.message.bytes": 1000})
+    send(b"a", b"b" * 2000, b"c")
+    page.goto(f"/topics/{topic}/send")
+    page.get_by_label("Topic").fill(target)
+    page.get_by_role("button", name="Send 3 records").click()
+    expect(page.get_by_role("heading", level=1)).to_contain_text("Sent 1 of 3 records")
+
+    page.get_by_role("button", name="Continue without the refused record").click()
+
+    expect(page.locator(".note.ok")).to_contain_text("In total, 2 sent and 1 skipped.")
+    assert [b"a", b"c"] == [each.value for each in broker.records(target)]
+
+
+def test_records_behind_an_open_transaction_are_sent_once_it_has_ended(page, peer, broker, topic, send):
+    target = broker.create_topic(f"{topic}-target")
+    producer = Producer({"bootstrap.servers": peer.plain.servers, "transactional.id": topic})
+    producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    producer.produce(topic, b"inside")
+    assert 0 == producer.flush(LIMIT_S)
+    send(b"after")
+    page.goto(f"/topics/{topic}")
+    page.get_by_role("button", name="Download").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("The download would be incomplete")
+    page.goto(f"/topics/{topic}/send")
+
+    producer.commit_transaction(LIMIT_S)
+
+    def is_offered():
+        with page.expect_navigation():
+            page.get_by_role("link", name="Check again").click()
+        return page.get_by_label("Topic").count()
+
+    eventually(is_offered)
+    page.get_by_label("Topic").fill(target)
+    page.get_by_role("button", name="Send 2 records").click()
+    expect(page.locator(".value")).to_have_text(["after", "inside"])
+
+
 def test_a_dead_letter_is_edited_and_a_search_is_sent_to_another_topic(page, broker, topic, send):
     target = broker.create_topic(f"{topic}-retry")
     headers = [("kafka_dlt-original-timestamp", JAVA["time"]), ("cause", b"timeout")]
@@ -59,7 +145,7 @@ def test_a_dead_letter_is_edited_and_a_search_is_sent_to_another_topic(page, bro
     page.get_by_role("searchbox").fill('"total": 1')
     page.keyboard.press("Enter")
     expect(page.locator(".offset")).to_have_text(["1"])
-    page.get_by_role("link", name="Send to a topic").click()
+    page.get_by_role("button", name="Send to a topic").click()
     page.get_by_label("Topic").fill(target)
     page.get_by_role("button", name="Send 1 record").click()
 

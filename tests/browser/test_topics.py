@@ -118,13 +118,13 @@ def test_a_running_tail_names_a_partition_that_loses_its_leader_and_repeats_none
         expect(page.locator(".value")).to_have_text(["old"] * 3)
 
         cluster.stop(2)
-        expect(page.locator("#silent")).to_contain_text("is not shown")
+        expect(page.locator("#notes")).to_contain_text("is not shown")
         cluster.start(2)
         send_to_all(b"new")
 
         expect(page.locator(".value", has_text="new")).to_have_count(3)
         assert 6 == page.locator(".value").count()
-        expect(page.locator("#silent")).to_be_empty()
+        expect(page.locator("#notes")).to_be_empty()
 
 
 def test_a_search_goes_on_by_itself_stops_on_request_and_resumes(page, topic, send):

@@ -10,11 +10,13 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
-from kbroker.cli.group_marks import trend_in_words
-from kbroker.client.standing import GroupStanding, Status
+from kbroker.cli.group_marks import catch_up_seconds, trend_in_words
+from kbroker.client.lag import Progress
+from kbroker.client.standing import GroupStanding, Status, judge
 from kbroker.testing import Broker, FaultyBroker
 from tests.cli.conftest import LIMIT_S, ending
 from tests.support.acls import AUTHORIZER, allow, set_acls
@@ -252,6 +254,32 @@ def test_a_watch_estimates_the_time_to_catch_up_only_for_a_falling_lag(status, r
     group = GroupStanding(None, [], 6000, 0, None, False, Status(status), frozenset())
 
     assert expected == trend_in_words(group, rate)
+
+
+@pytest.mark.parametrize(
+    ("committed", "end", "seconds", "expected"),
+    [
+        (5, 5, 0, "the group has caught up"),
+        (None, 0, 0, "the group has caught up"),
+        (5, None, None, "the lag is unknown in 1 partition, and 0 in the others"),
+        (None, 5, None, "the lag is unknown in 1 partition, and 0 in the others"),
+        (
+            9,
+            5,
+            None,
+            "a committed offset is beyond the end of its partition, so the group may skip new records",
+        ),
+    ],
+)
+def test_a_watch_says_caught_up_only_if_no_partition_is_in_doubt(committed, end, seconds, expected):
+    member = ("member", "client", "host")
+    lag = None if None in (committed, end) else 0
+    rows = [Progress("t", 0, 3, 3, 0, *member), Progress("t", 1, committed, end, lag, *member)]
+    nothing_read = SimpleNamespace(unread={}, recent=(), empty=(), unreadable=())
+
+    group = judge(SimpleNamespace(members=[member]), rows, nothing_read, None, 0, 0)
+
+    assert (seconds, expected) == (catch_up_seconds(group, -1), trend_in_words(group, -1))
 
 
 def test_a_user_who_may_only_describe_gets_unknown_time_lags_and_causes_no_denial(cli, tmp_path):

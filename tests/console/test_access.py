@@ -173,6 +173,8 @@ def test_a_console_on_loopback_acts_with_the_user_of_its_options_behind_the_toke
         page = Visitor.with_link(running.link).get("/topics")
 
         assert "--sasl-user anne" in page.text
+        assert " anne Log in as another user " in page.text
+        assert "/login?next=%2Ftopics" == page.link("Log in as another user")
         assert PASSWORD not in page.text
         assert (
             "/" == Visitor(running.origin).post("/login", user="bob", password=PASSWORD).headers["location"]

@@ -50,6 +50,22 @@ def test_a_broker_that_is_down_shows_its_partitions_and_why_it_has_no_configs():
     assert (503, True) == (configs.status, f"The configs of broker {down} cannot be read" in configs.text)
 
 
+def test_the_banner_links_to_a_broker_that_is_down_whose_page_lists_its_offline_partitions_first():
+    with Cluster(3) as cluster:
+        cluster.create_topic("copied")
+        cluster.create_topic("single", 3, replication_factor=1)
+        down = (cluster.controller() + 1) % 3
+        cluster.stop(down)
+        with console(cluster[(down + 1) % 3].bootstrap_servers) as running:
+            visitor = Visitor.with_link(running.link)
+            banner = f"Broker {down} is down. Reads or writes are refused by single-"
+            overview = eventually(lambda: visitor.get("/"), such_that=lambda page: banner in page.text)
+            page = visitor.get(overview.link(f"Broker {down}")).text
+
+    assert "docs/" not in overview.text
+    assert page.index("single-") < page.index("copied-0")
+
+
 def test_the_overview_says_what_keeps_the_backup_from_a_whole_point(tmp_path):
     (tmp_path / "<b>/points").mkdir(parents=True)
     (tmp_path / "<b>/points/000000000009.point").write_bytes(b"of somebody else")

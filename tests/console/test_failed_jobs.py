@@ -52,6 +52,30 @@ def test_a_groups_page_warns_of_failed_jobs_until_they_are_sent_again_and_marks_
     eventually(lambda: marks() == (False, 1))
 
 
+def test_the_warning_stays_while_a_dead_letter_beyond_the_newest_ten_is_unsent(visitor, queue):
+    def marks():
+        page = visitor.get(f"/groups/{queue.name}")
+        return (
+            "Jobs have failed" in page.text,
+            "may have failed" in page.text,
+            page.body.count(b">sent again<"),
+        )
+
+    def resend(**query):
+        path = f"/groups/{queue.name}/resend"
+        visitor.follow(visitor.post(path, **hidden_in(visitor.get(path, **query)), confirmed=1))
+
+    queue.fail(b"oldest")
+    queue.fail(*[b"newer"] * 10)
+    for offset in range(1, 11):
+        resend(record=f"{queue.name}:0:{offset}")
+    assert (True, False, 10) == eventually(marks, such_that=lambda found: found[2] == 10)
+
+    resend()
+
+    eventually(lambda: marks() == (False, False, 10))
+
+
 def test_a_copy_is_sent_only_after_a_preview_that_shows_one_and_the_result_names_it(visitor, queue):
     path = f"/groups/{queue.name}/resend"
     queue.fail(b"a")

@@ -1,7 +1,5 @@
 """A topic's records without JavaScript: formats, searches, ranges, the tail's gaps, editing, and sending many."""
 
-import html
-import re
 import shutil
 from collections import Counter
 
@@ -11,23 +9,20 @@ from confluent_kafka.admin import AdminClient
 
 from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
 from tests.support.batches import with_overlong_value
-from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, run_command_of
+from tests.support.console import (
+    LIMIT_S,
+    PATIENT,
+    Visitor,
+    all_steps,
+    commit,
+    console,
+    hidden_fields,
+    run_command_of,
+)
 from tests.support.odd_batches import store_unchecked
 from tests.support.serialized import JAVA
 
 NEW_YEAR_MS = 1_577_836_800_000
-
-
-def hidden_fields(page):
-    pairs = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page.body.decode())
-    return {name: html.unescape(value) for name, value in pairs}
-
-
-def all_steps(visitor, page):
-    pages = [page]
-    while more := pages[-1].link("Continue searching"):
-        pages.append(visitor.get(more))
-    return pages
 
 
 def parts_of(records):
@@ -83,16 +78,26 @@ def test_the_history_of_a_key_has_the_record_that_it_was_opened_from_in_any_part
         assert f"in-{partition}" in " ".join(page.text for page in all_steps(visitor, visitor.get(history)))
 
 
-def test_a_key_that_is_not_in_its_usual_partitions_is_searched_in_all(broker, visitor):
-    topic = broker.create_topic("unusual", 8)
-    note = visitor.get(f"/topics/{topic}", by="key", q="1003").text
-    usual = re.search(r"into partition ([\d or]+)", note)[1].split(" or ")
-    other = next(each for each in range(8) if str(each) not in usual)
-    visitor.submit(f"/topics/{topic}/produce", key=JAVA["integer"].hex(), key_as="hex", partition=other)
+def test_a_key_search_reads_every_partition_and_counts_its_matches_over_all_steps(broker, visitor):
+    topic = broker.create_topic("grown", 8)
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for number in range(160):
+        producer.produce(topic, b"v", JAVA["integer"] if number % 2 else b"10030", partition=number // 20)
+    assert 0 == producer.flush(LIMIT_S)
 
     pages = all_steps(visitor, visitor.get(f"/topics/{topic}", by="key", q="1003"))
 
-    assert [0] == pages[-1].offsets
+    assert 80 == sum(len(page.offsets) for page in pages)
+    assert f"Found {len(pages[0].offsets)} records so far." in pages[0].text
+    assert "Searched all 160 offsets. Found 80 records." in pages[-1].text
+
+
+def test_a_key_search_counts_the_keys_that_it_could_not_decode(visitor, topic, send):
+    send(b"v", key=b"not a uuid")
+
+    page = visitor.get(f"/topics/{topic}", by="key", q="anne", key_as="uuid")
+
+    assert "1 record could not be searched" in page.text
 
 
 def test_a_download_and_a_send_have_the_records_of_a_key_in_all_partitions(broker, visitor):
@@ -103,8 +108,8 @@ def test_a_download_and_a_send_have_the_records_of_a_key_in_all_partitions(broke
 
     search = visitor.get(f"/topics/{topic}", by="key", q="1004")
 
-    assert 12 == len(visitor.get(search.link("Download")).body.splitlines())
-    assert "Send 12 records" in visitor.get(search.link("Send to a topic")).text
+    assert 12 == len(visitor.get(search.pressed("Download")).body.splitlines())
+    assert "Send 12 records" in visitor.get(search.pressed("Send to a topic")).text
 
 
 @pytest.mark.slow
@@ -114,7 +119,7 @@ def test_a_download_and_a_send_have_the_records_of_a_key_in_all_partitions(broke
         ({"until": "2020-01-01 00:00:02.000"}, [1, 0]),
         ({"from": NEW_YEAR_MS + 1000, "until": NEW_YEAR_MS + 3000}, [1, 2]),
         ({"until": 3, "q": "xyz"}, [2, 1, 0]),
-        ({"from": 3, "until": 1}, []),
+        ({"from": 1, "until": 1}, []),
         ({"until": "2999-01-01"}, [3, 2, 1, 0]),
     ],
 )
@@ -123,10 +128,32 @@ def test_a_page_and_its_download_end_before_an_offset_or_a_time(visitor, topic, 
         send(b"xyz", timestamp=NEW_YEAR_MS + 1000 * second)
 
     page = visitor.get(f"/topics/{topic}", **query)
-    download = html.unescape(re.search(r'href="([^"]*/download[^"]*)"', page.body.decode())[1])
 
     assert offsets == page.offsets
-    assert len(offsets) == len(visitor.get(download).body.splitlines())
+    assert len(offsets) == len(visitor.get(page.pressed("Download")).body.splitlines())
+
+
+@pytest.mark.parametrize("start, until", [(3, 1), ("5m", "1h"), (-1, -5)])
+@pytest.mark.parametrize("path", ["", "/download", "/send"])
+def test_from_after_until_is_an_error(visitor, topic, path, start, until):
+    refused = visitor.get(f"/topics/{topic}{path}", **{"from": start, "until": until})
+
+    assert (400, True) == (refused.status, f"From ({start}) is after Until ({until})" in refused.text)
+
+
+@pytest.mark.parametrize(
+    "query, words",
+    [
+        ({}, "all records of {}."),
+        (
+            {"q": "<b>", "partition": 0, "from": "15m"},
+            "of {} that contain the text <b> , in partition 0 , from 15m .",
+        ),
+        ({"by": "key", "q": "k", "until": 7}, "the records of {} with the key k , until 7 ."),
+    ],
+)
+def test_the_preview_of_a_send_names_the_search(visitor, topic, query, words):
+    assert words.format(topic) in visitor.get(f"/topics/{topic}/send", **query).text
 
 
 def test_a_time_in_seconds_without_its_at_sign_is_refused_as_an_end(visitor, topic, send):
@@ -184,7 +211,7 @@ def test_a_record_that_is_too_large_for_the_form_is_not_edited(visitor, topic, s
 def test_the_results_of_a_search_are_sent_as_the_preview_has_them(broker, visitor, topic, send):
     target = broker.create_topic(f"{topic}-retry")
     send(b"timeout \xff", b"invalid", b"timeout 2", key=b"k", headers=[("at", JAVA["time"])])
-    preview = visitor.get(visitor.get(f"/topics/{topic}", q="timeout").link("Send to a topic"))
+    preview = visitor.get(visitor.get(f"/topics/{topic}", q="timeout").pressed("Send to a topic"))
     send(b"timeout after the preview")
 
     mistyped = visitor.post(f"/topics/{topic}/send", **hidden_fields(preview), topic="mistyped")
@@ -311,19 +338,6 @@ def test_nothing_is_sent_if_records_of_the_preview_are_gone(broker, visitor, top
     assert [b"two"] == [each.value for each in broker.records(topic)]
 
 
-def test_a_failed_send_names_the_refused_record_and_those_left_and_has_no_form(broker, visitor, topic, send):
-    target = broker.create_topic(f"{topic}-small", 1, {"max.message.bytes": 1000})
-    send(b"a", b"b", b"c" * 2000, b"d", b"e")
-
-    preview = visitor.get(f"/topics/{topic}/send")
-    failed = visitor.post(f"/topics/{topic}/send", **hidden_fields(preview), topic=target)
-
-    assert [b"a", b"b"] == [each.value for each in broker.records(target)]
-    assert (400, {}) == (failed.status, hidden_fields(failed))
-    for words in ("Sent 2 of 5 records", "offset 2 of partition 0 was refused", "Offsets 0 2 to 4 "):
-        assert words in failed.text
-
-
 @pytest.mark.slow
 def test_a_failed_send_counts_the_batches_that_were_under_way_to_other_partitions(broker):
     source = broker.create_topic("dead-letters", 2)
@@ -342,4 +356,4 @@ def test_a_failed_send_counts_the_batches_that_were_under_way_to_other_partition
 
     assert 3 == len(broker.records(target))
     assert "Sent 3 of 12 records" in failed.text
-    assert "Offsets 0 0 to 5 1 3 to 5 " in failed.text
+    assert failed.text.endswith("Offsets 0 0 to 5 1 3 to 5")

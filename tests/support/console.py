@@ -31,6 +31,7 @@ PATIENT = {
     "console.clusters:SHORT_WAIT_SECONDS": 9,
     "console.pages.failed_jobs:WORK_SECONDS_MAX": 30,
     "console.pages.failed_jobs:GROUPS_SECONDS": 20,
+    "console.pages.forwarding:WRITE_SECONDS_MAX": 35,
     "console.pages.groups:LAGS_SECONDS": 30,
     "console.pages.groups:ALL_LAGS_SECONDS": 30,
     "console.pages.groups:HOLDS_SECONDS": 20,
@@ -149,6 +150,30 @@ class Answer(NamedTuple):
     def link(self, label: str) -> str | None:
         found = re.search(rf'href="([^"]*)">[^<]*{label}[^<]*</a>', self.body.decode())
         return found and html.unescape(found[1])
+
+    def pressed(self, label: str, **typed) -> str:
+        """Return the URL that a button of the search form leads to, with `typed` in place of the fields' values."""
+        form = re.search(r'<form class="controls".*?</form>', self.body.decode(), re.S)[0]
+        inputs = re.findall(r'<input(?![^>]*checkbox)[^>]* name="(\w+)" value="([^"]*)"', form)
+        lists = re.findall(
+            r'<select name="(\w+)"(?:(?!</select>).)*?value="([^"]*)"[^>]* selected', form, re.S
+        )
+        fields = {name: html.unescape(value) for name, value in inputs + lists}
+        action = re.search(rf'formaction="([^"]*)">{label}<', form)[1]
+        return f"{action.partition('?')[0]}?{urlencode(fields | typed)}"
+
+
+def hidden_fields(page: Answer) -> dict[str, str]:
+    pairs = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page.body.decode())
+    return {name: html.unescape(value) for name, value in pairs}
+
+
+def all_steps(visitor: Visitor, page: Answer) -> list[Answer]:
+    """Follow a search to its end, as the page's script does."""
+    pages = [page]
+    while more := pages[-1].link("Continue searching"):
+        pages.append(visitor.get(more))
+    return pages
 
 
 class Visitor:

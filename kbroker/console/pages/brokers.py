@@ -26,11 +26,16 @@ class Replica(NamedTuple):
     size_bytes: int | None
     is_internal: bool
 
+    @property
+    def place(self) -> tuple[bool, str, int]:
+        """The sort key by name, with internal topics last."""
+        return self.is_internal, self.health.topic, self.health.partition
+
 
 REPLICA_KEYS: Keys = {
-    "partition": lambda replica: (replica.is_internal, replica.health.topic, replica.health.partition),
+    "condition": lambda replica: (list(Condition).index(replica.health.condition), *replica.place),
+    "partition": lambda replica: replica.place,
     "role": lambda replica: not replica.leads,
-    "condition": lambda replica: list(Condition).index(replica.health.condition),
     "size": lambda replica: replica.size_bytes,
 }
 

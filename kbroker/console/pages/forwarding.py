@@ -1,15 +1,25 @@
 """Send the records selected on a topic's page to another topic.
 
 Records are sent in rounds, one per request. The preview fixes an offset range in each partition with a start and an end
-cursor, and the round sends exactly that range.
+cursor, and the round sends exactly that range. The first preview also fixes the offsets at which the last round ends, so
+that records sent to their own topic are not sent again. A round stops at an open transaction, and a later one continues
+there.
+
+The target's partitions fail independently, so a failed round leaves no single offset at which to resume. Its page has a
+form that repeats the round without the records that were acknowledged. A record whose write had no clear outcome, or
+that the broker refused, is sent again or skipped as the user chooses. The forms carry all of this state (`_Progress`).
 """
 
 from __future__ import annotations
 
+import asyncio
 import heapq
 import json
+import re
 import shlex
+import time
 from collections import Counter, defaultdict
+from collections.abc import Iterable
 from contextlib import aclosing
 from itertools import groupby
 from typing import NamedTuple
@@ -25,9 +35,8 @@ from kbroker.console.display import address
 from kbroker.console.page import INT64_MAX, Page, status_of
 from kbroker.console.pages.partitioning import choices, partitioner_of, question_about_hash
 from kbroker.console.pages.selection import (
-    PARAMETERS,
     Selection,
-    cursor_of,
+    chosen_in,
     cursor_text,
     end_at,
     selection_of,
@@ -37,7 +46,49 @@ from kbroker.sizes import counted
 
 # A round must fit in one request, so both its record count and the time to search for its records are limited.
 ROUND_RECORDS_MAX, ROUND_SECONDS = 1000, 2.0
+# A round stops writing this long after its request arrived. The page's own timeout is later, and cannot say what was sent.
+WRITE_SECONDS_MAX = 8.5
 PREVIEW_RECORDS = 10
+
+_Place = tuple[int, int]  # a source record's partition and offset
+_PLACE = re.compile(r"([0-9]{1,10}):([0-9]{1,19})")
+
+
+class _Progress(NamedTuple):
+    """The results of the earlier rounds and attempts of one send."""
+
+    sent: int = 0
+    skipped: int = 0
+    # The records after the start cursor that were already sent or skipped, because a round failed halfway.
+    handled: frozenset[_Place] = frozenset()
+
+    @classmethod
+    def of(cls, page: Page) -> _Progress:
+        sent, skipped = (page.integer(name, 0, INT64_MAX) or 0 for name in ("sent", "skipped"))
+        return cls(sent, skipped, _places_in(page, "handled"))
+
+    def remaining(self, entries: Iterable[Entry]) -> list[Entry]:
+        return [each for each in entries if _place_of(each) not in self.handled]
+
+    def fields(self, start: Cursor) -> dict[str, object]:
+        """Return the fields of a request that continues at `start`."""
+        ahead = (place for place in self.handled if place[1] >= start.get(place[0], 0))
+        fields = {"sent": self.sent, "skipped": self.skipped, "handled": _places_text(ahead)}
+        return {"at": cursor_text(start, ""), **{name: value for name, value in fields.items() if value}}
+
+
+class _Round(NamedTuple):
+    """The state of a send at the start of a request."""
+
+    selection: Selection  # ends at the last stable offsets
+    start: Cursor
+    ends: Cursor  # the offsets at which the last round ends, which may be beyond an open transaction
+    progress: _Progress
+
+    def fields(self, page: Page, start: Cursor, progress: _Progress) -> dict[str, object]:
+        """Return the fields of a request that continues this send at `start`."""
+        bounds = {"end": cursor_text(self.ends, ""), "incarnation": self.selection.incarnation}
+        return {**chosen_in(page), **bounds, **progress.fields(start)}
 
 
 class _Placing(NamedTuple):
@@ -59,92 +110,88 @@ class _Placing(NamedTuple):
 
 async def send(page: Page) -> Response:
     """Preview the next round of selected records on GET, and send that round on POST."""
-    partitions = len((await page.cluster.topic(page.name)).partitions)
-    selection = await selection_of(page, partitions, is_whole=True)
-    if selection.silent:
-        raise Unreachable(
-            f"{page.name}-{selection.silent[0]} has no reachable leader. Choose another partition"
-        )
-    # Stop at the current last stable offsets, so that a later round never resends records written by an earlier one.
-    stables = {partition: bounds.stable for partition, bounds in selection.reader.bounds.items()}
-    end_at(selection.reader, stables)
-    start = cursor_of(page, "at", selection.ends) or selection.start or selection.beginnings
-    end_at(selection.reader, cursor_of(page, "end", selection.beginnings) or stables)
+    topic = await page.cluster.topic(page.name)
+    selection = await selection_of(page, topic, is_whole=True)
+    end_at(selection.reader, selection.cursor(page, "end", selection.beginnings) or selection.ends)
+    start = selection.cursor(page, "at", selection.ends) or selection.start or selection.beginnings
+    progress = _Progress() if selection.is_recreated else _Progress.of(page)
+    current, omissions = _Round(selection, start, selection.ends, progress), selection.omissions(start=start)
+    end_at(selection.reader, {partition: each.stable for partition, each in selection.reader.bounds.items()})
     if page.is_post:
         with page.attempt():
-            return await _send_round(page, selection, start)
+            return await _send_round(page, current)
     browser = selection.browser(backwards=False)
     found = await browser.page(start, ROUND_RECORDS_MAX, ROUND_SECONDS)
-    _refuse_damage(page, found.entries)
-    place = _chosen(page) | {"end": cursor_text(selection.ends, "")}
+    entries = progress.remaining(found.entries)
+    _refuse_damage(page, entries)
     return page.render(
         "send.html",
-        found=found,
-        preview=found.entries[:PREVIEW_RECORDS],
-        tombstones=sum(entry.record.value is None for entry in found.entries),
+        count=len(entries),
+        preview=entries[:PREVIEW_RECORDS],
+        tombstones=sum(entry.record.value is None for entry in entries),
+        omissions=omissions._replace(unjudged=found.unjudged),
+        deleted=selection.deleted_after(start),
+        progress=progress,
         left=browser.offsets_left(found.cursor),
-        back=address("topics", page.name, **_chosen(page)),
-        onwards=address(
-            "topics",
-            page.name,
-            "send",
-            **place,
-            at=cursor_text(found.cursor, ""),
-            topic=page.text("topic"),
-            partitioner=page.text("partitioner") or None,
-        ),
-        hidden=place
-        | {"at": cursor_text(start, ""), "to": cursor_text(found.cursor, ""), "count": len(found.entries)},
-        **choices(page, found.entries, partitions),
+        back=address("topics", page.name, **chosen_in(page)),
+        onwards=_next_preview(page, current, found.cursor, progress),
+        hidden=current.fields(page, start, progress)
+        | {"to": cursor_text(found.cursor, ""), "count": len(entries)},
+        **choices(page, entries, len(topic.partitions)),
     )
 
 
-async def _send_round(page: Page, selection: Selection, start: Cursor) -> Response:
-    topic, stop = page.text("topic"), cursor_of(page, "to", start) or start
+def _next_preview(page: Page, current: _Round, start: Cursor, progress: _Progress) -> str:
+    target = {name: page.text(name) for name in ("topic", "partitioner")}
+    return address("topics", page.name, "send", **current.fields(page, start, progress), **target)
+
+
+async def _send_round(page: Page, current: _Round) -> Response:
+    selection, start, ends, progress = current
+    topic, stop = page.text("topic"), selection.cursor(page, "to", start) or start
     await page.partitions_of_target(topic)
-    entries = await _entries_between(selection, start, stop)
+    entries = progress.remaining(await _entries_between(selection, start, stop))
     _refuse_damage(page, entries)
-    if len(entries) != page.integer("count", 0, INT64_MAX):
+    if selection.is_recreated or len(entries) != page.integer("count", 0, INT64_MAX):
         raise ClientError(
-            "the records have changed since the preview, so nothing was sent. Preview them again"
+            "the records have changed since the preview, so nothing was sent. Check the new preview"
         )
+    skipped = _places_in(page, "skip") & set(map(_place_of, entries))
+    progress = _Progress(progress.sent, progress.skipped + len(skipped), progress.handled | skipped)
+    entries = progress.remaining(entries)
     producer = Producer(page.cluster, topic, partitioner=partitioner_of(page))
     placing = _Placing(producer, by_key=topic != page.name)
     if placing.by_key and any(entry.record.key is not None for entry in entries):
-        back = address("topics", page.name, **_chosen(page))
+        back = address("topics", page.name, **chosen_in(page))
         if question := await question_about_hash(page, topic, back):
             return question
     try:
-        async with producer:
-            await _produce(placing, entries, page.now_ms)
+        await _produce_in_time(page, placing, entries)
     except (KafkaError, ClientError) as error:
-        if not producer.failures():  # no batch failed in the producer, so the form can be submitted again
-            raise
-        return _failed(page, placing, entries, error)
-    target = address("topics", topic)
-    if selection.browser(backwards=False).offsets_left(stop):
-        place = {"at": cursor_text(stop, ""), "end": cursor_text(selection.ends, "")}
-        target = address(
-            "topics",
-            page.name,
-            "send",
-            **_chosen(page),
-            **place,
-            topic=topic,
-            partitioner=producer.partitioner,
-        )
-    command = _command(page, placing, entries)
-    return page.done(target, f"Sent {counted(len(entries), 'record')} to {topic}.", command)
+        if not (producer.last_possibly_stored_line() or producer.failures()):
+            raise  # nothing was written, so the form can be submitted again
+        return _failed(page, current._replace(progress=progress), placing, entries, error)
+    progress = progress._replace(sent=progress.sent + len(entries))
+    is_finished = all(stop[partition] >= end for partition, end in ends.items())
+    target = address("topics", topic) if is_finished else _next_preview(page, current, stop, progress)
+    sentence = f"Sent {counted(len(entries), 'record')} to {topic}."
+    if progress.sent > len(entries) or progress.skipped:
+        sentence += f" In total, {progress.sent:,} sent and {progress.skipped:,} skipped."
+    return page.done(target, sentence, _command(page, placing, entries, progress.handled))
 
 
-def _command(page: Page, placing: _Placing, entries: list[Entry]) -> str:
+def _command(page: Page, placing: _Placing, entries: list[Entry], handled: frozenset[_Place]) -> str:
     """Return a shell pipeline that sends the same records from a downloaded file to the same partitions."""
     spans: dict[int, list[int]] = {}
     for entry in entries:
         spans.setdefault(entry.partition, [entry.record.offset] * 2)[1] = entry.record.offset
+    holes = [
+        [part, at] for part, at in sorted(handled) if part in spans and spans[part][0] < at < spans[part][1]
+    ]
     steps = [
         f"{json.dumps(spans, sort_keys=True)}[.partition | tostring] as [$first, $last]",
         "select($first and $first <= .offset and .offset <= $last)",
+        *([f"select([.partition, .offset] | IN({json.dumps(holes)}[]) | not)"] if holes else []),
         "del(.timestamp)",
         *placing.as_jq(),
     ]
@@ -175,8 +222,18 @@ async def _entries_between(selection: Selection, start: Cursor, stop: Cursor) ->
     return list(heapq.merge(*found.values(), key=lambda entry: entry.record.timestamp))
 
 
+async def _produce_in_time(page: Page, placing: _Placing, entries: list[Entry]) -> None:
+    try:
+        async with asyncio.timeout(page.now_ms / 1000 + WRITE_SECONDS_MAX - time.time()), placing.producer:
+            await _produce(placing, entries, page.now_ms)
+    except TimeoutError:
+        raise Unreachable(
+            f"the brokers did not acknowledge all records within {WRITE_SECONDS_MAX:g} s"
+        ) from None
+
+
 async def _produce(placing: _Placing, entries: list[Entry], now_ms: int) -> None:
-    """Produce the entries in order. If a record is rejected, `RecordRefused.line` is its index in `entries`."""
+    """Produce the entries in order. An entry's line number for the producer is its index plus one."""
     producer = placing.producer
     batches: dict[int, list[int]] = defaultdict(list)
     sizes: dict[int, int] = defaultdict(int)
@@ -185,7 +242,7 @@ async def _produce(placing: _Placing, entries: list[Entry], now_ms: int) -> None
         indexes = batches.pop(partition)
         sizes[partition] = 0
         records = [entries[index].record._replace(timestamp=now_ms) for index in indexes]
-        await producer.send(partition, body_of(records, indexes))
+        await producer.send(partition, body_of(records, [index + 1 for index in indexes]))
 
     try:
         for index, entry in enumerate(entries):
@@ -202,38 +259,69 @@ async def _produce(placing: _Placing, entries: list[Entry], now_ms: int) -> None
         raise
 
 
-def _failed(page: Page, placing: _Placing, entries: list[Entry], error: BaseException) -> Response:
-    """Show which records were not sent after a failure. There is no retry form, since it would duplicate the sent ones."""
-    producer = placing.producer
+def _failed(
+    page: Page, current: _Round, placing: _Placing, entries: list[Entry], error: BaseException
+) -> Response:
+    """Show what a failed round has sent, with a form that sends the rest."""
+    producer, progress = placing.producer, current.progress
     handed: Counter[int] = Counter()
-    left: dict[int, list[int]] = defaultdict(list)
-    for entry in entries:
+    acknowledged, left, doubtful = [], [], []
+    for line, entry in enumerate(entries, 1):
         partition = placing.partition_of(entry)
         handed[partition] += 1
-        if handed[partition] > producer.sent_to(partition):
-            left[entry.partition].append(entry.record.offset)
+        if handed[partition] <= producer.sent_to(partition):
+            acknowledged.append(_place_of(entry))
+            continue
+        left.append(_place_of(entry))
+        if line <= producer.last_possibly_stored_line_in(partition):
+            doubtful.append(_place_of(entry))
+    progress = progress._replace(
+        sent=progress.sent + producer.sent, handled=progress.handled.union(acknowledged)
+    )
+    refused = _place_of(entries[error.line - 1]) if isinstance(error, RecordRefused) else None
     return page.render(
         "send_failed.html",
         status=status_of(error),
         target=producer.topic,
-        sent=producer.sent,
-        count=len(entries),
+        progress=progress,
+        count=progress.sent + len(left),
         reason=page.console.explain(error),
-        refused=entries[error.line] if isinstance(error, RecordRefused) else None,
-        is_certain=all(isinstance(each, RecordRefused) for each in producer.failures()),
-        left={partition: _runs(offsets) for partition, offsets in sorted(left.items())},
-        back=address("topics", page.name, **_chosen(page)),
+        refused=refused,
+        left=_runs_by_partition(left),
+        doubtful=_runs_by_partition(doubtful),
+        doubtful_count=len(doubtful),
+        skip=_places_text(doubtful or ([refused] if refused else [])),
+        hidden=current.fields(page, current.start, progress)
+        | {"to": page.text("to"), "count": len(left), "topic": producer.topic}
+        | {"partitioner": producer.partitioner, "hash_confirmed": 1},
+        back=address("topics", page.name, **chosen_in(page)),
     )
+
+
+def _place_of(entry: Entry) -> _Place:
+    return entry.partition, entry.record.offset
+
+
+def _places_text(places: Iterable[_Place]) -> str:
+    return " ".join(f"{partition}:{offset}" for partition, offset in sorted(places))
+
+
+def _places_in(page: Page, field: str) -> frozenset[_Place]:
+    matches = [_PLACE.fullmatch(word) for word in page.text(field).split()]
+    if not all(matches):
+        raise ClientError("the offsets in this form are invalid. Start again from the topic's page")
+    return frozenset((int(each[1]), int(each[2])) for each in matches if each)
+
+
+def _runs_by_partition(places: list[_Place]) -> dict[int, str]:
+    grouped = groupby(sorted(places), key=lambda place: place[0])
+    return {partition: _runs([offset for _, offset in own]) for partition, own in grouped}
 
 
 def _runs(offsets: list[int]) -> str:
     """Format ascending offsets as ranges, such as "3, 7 to 9"."""
     runs = (list(run) for _, run in groupby(enumerate(offsets), key=lambda pair: pair[1] - pair[0]))
     return ", ".join(f"{run[0][1]} to {run[-1][1]}" if run[1:] else str(run[0][1]) for run in runs)
-
-
-def _chosen(page: Page) -> dict[str, object]:
-    return {name: page.fields[name] for name in PARAMETERS if page.fields.get(name)}
 
 
 def _refuse_damage(page: Page, entries: list[Entry]) -> None:

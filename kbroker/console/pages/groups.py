@@ -12,7 +12,14 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from kbroker.client.admin import Place
-from kbroker.client.dead_letters import DeadLetters, Letter, dead_letters_of, newest_letters
+from kbroker.client.dead_letters import (
+    DeadLetters,
+    Letter,
+    Original,
+    dead_letters_of,
+    is_resent,
+    newest_letters,
+)
 from kbroker.client.errors import ClientError
 from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.groups import describe_group, list_groups
@@ -72,12 +79,16 @@ class Discards(NamedTuple):
     search: str = ""  # the JMESPath expression that finds this group's records in the dead-letter topic
     resent: Sequence[Letter] = ()  # the dead letters in `newest` whose original records were resent
     verified: Sequence[Letter] = ()  # the dead letters in `newest` whose headers the brokers confirm
+    unsent: Letter | None = (
+        None  # the newest dead letter whose original record was not resent, also beyond `newest`
+    )
+    is_checked: bool = False  # whether the search for `unsent` was completed
 
 
 def _age(each: Standing | GroupStanding) -> int | None:
     """Return the sort key for time lag: -1 without lag, else the age of the oldest unread record, or None if unknown."""
     if each.lag == 0:
-        return -1
+        return -1 if each.is_caught_up else None
     return 0 if each.age_ms is None and each.is_recent else each.age_ms
 
 
@@ -223,29 +234,29 @@ async def _discards(page: Page) -> Discards | None:
                     page.cluster, page.name, filter(None, (each.original for each in found[0]))
                 )
                 discards = discards._replace(verified=list(filter(targets.confirms, found[0])))
-                discards = discards._replace(resent=await _resent(page, told.topic, found[0]))
+                sent_at = await _sent_at(page, told.topic) if found[0] else {}
+                unsent = [each for each in found[0] if not is_resent(each.entry.record, sent_at)]
+                discards = discards._replace(resent=[each for each in found[0] if each not in unsent])
+                has_more = found[1]
+                if found[0] and has_more and not unsent:
+                    unsent, has_more = await newest_letters(
+                        page.cluster, told.topic, page.name, 1, LETTERS_SECONDS, decoder, sent_at=sent_at
+                    )
+                newest = max(unsent, key=lambda each: each.entry.record.timestamp, default=None)
+                discards = discards._replace(unsent=newest, is_checked=bool(unsent) or not has_more)
     return discards
 
 
-async def _resent(page: Page, topic: str, letters: Sequence[Letter]) -> list[Letter]:
-    """Return the dead letters whose original records have been resent.
-
-    Each resend is recorded in a compacted topic of the group (see `receipts`). A dead letter that is newer than the
-    resend is a new failure, and does not count as resent.
-    """
+async def _sent_at(page: Page, topic: str) -> dict[Original, int]:
+    """Return the time at which each job was last resent from a dead-letter topic, as the group's `receipts` record it."""
     of_group = receipts.topic_of(page.name)
-    if not letters or not await receipts.count_partitions(page.cluster, of_group):
-        return []
-    sent_at = {
+    if not await receipts.count_partitions(page.cluster, of_group):
+        return {}
+    return {
         key.original: sending.sent_timestamp
         for key, sending in (await receipts.read(page.cluster, of_group)).committed.items()
         if sending.letter_topic == topic and not sending.is_in_doubt
     }
-    return [
-        each
-        for each in letters
-        if each.original and each.entry.record.timestamp <= sent_at.get(each.original, -1)
-    ]
 
 
 async def group_of(page: Page) -> Description:

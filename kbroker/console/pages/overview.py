@@ -42,6 +42,7 @@ async def show(page: Page) -> Response:
         groups=groups,
         checked_seconds_ago=time.monotonic() - groups.at,
         health=health,
+        has_majority=found.quorum.has_majority,
         controller=found.controller,
         topic_count=len(topics),
         internal=sum(each.topic not in topics for each in health.partitions),

@@ -6,6 +6,7 @@ search by sending further requests.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import aclosing
@@ -14,20 +15,21 @@ from typing import NamedTuple
 import msgspec
 from starlette.responses import Response, StreamingResponse
 
-from kbroker.client.browsing import Browser, Cursor, Entry, Found, first_entry
+from kbroker.client.admin import LATEST, known_offsets
+from kbroker.client.browsing import Browser, Cursor, Entry, first_entry
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.isolation import READ_COMMITTED
 from kbroker.client.log_reader import LogReader
 from kbroker.client.record_json import document
 from kbroker.client.topics import mirroring_of
 from kbroker.console.page import INT64_MAX, Missing, Page
 from kbroker.console.pages.selection import (
     OFFSET_DIGITS_MAX,
-    PARAMETERS,
     SEARCHES,
     Selection,
-    cursor_of,
+    chosen_in,
     cursor_text,
     decoder_of,
     selection_of,
@@ -40,7 +42,11 @@ FIRST_SEARCH_SECONDS, SEARCH_SECONDS = 0.2, 1.0
 # Each search request first fetches the topic's metadata and offsets, which dominates on a slow link. A follow-up
 # request may therefore run for this multiple of its setup time, up to a limit well below the page timeout.
 STEP_SETUP_FACTOR, STEP_SECONDS_MAX = 5, 5.0
+# The browser's script drops the rows of a live tail beyond this number, the oldest first.
+TAIL_ROWS_MAX = 200
 DOWNLOAD_CHUNK_BYTES = 64 << 10
+# A download waits this long for open transactions to end, because a busy topic nearly always has a short one.
+TRANSACTION_SECONDS, TRANSACTION_POLL_SECONDS = 2.0, 0.1
 
 
 class Listing(NamedTuple):
@@ -52,10 +58,14 @@ class Listing(NamedTuple):
     more: str | None = None  # the URL that continues a search
     searched: int = 0  # the number of offsets searched so far, out of `total`
     total: int = 0
+    matches: int = 0  # the number of records that the search has found so far
     unjudged: int = 0  # the number of records so far on which the filter could not be evaluated
     tail: str | None = None
     skipped: int = 0  # the number of offsets that the live tail skipped to keep up
     gap: str | None = None  # the URL of the page that shows the skipped records
+    deleted: int = 0  # the number of offsets that were deleted before the live tail read them
+    missed: int = 0  # the sum of `skipped` and `deleted` since the live tail started
+    is_truncated: bool = False  # whether a log now ends before the live tail's position
 
 
 async def browse(page: Page) -> Response:
@@ -64,7 +74,7 @@ async def browse(page: Page) -> Response:
     topic = await page.cluster.topic(page.name)
     selection = listing = None
     with page.attempt():
-        selection = await selection_of(page, len(topic.partitions), may_narrow=True)
+        selection = await selection_of(page, topic, has_range=not page.text("live"))
         if page.text("live"):
             listing = await _tail(page, selection)
         elif selection.wanted is not None:
@@ -80,15 +90,14 @@ async def browse(page: Page) -> Response:
         searches=SEARCHES,
         formats=FORMATS,
         decoder=decoder_of(page),
-        chosen={name: page.fields.get(name) for name in PARAMETERS},
+        tail_rows_max=TAIL_ROWS_MAX,
     )
 
 
 async def _one_page(page: Page, selection: Selection) -> Listing:
     as_stored = bool(page.text("stored"))
-    before = cursor_of(page, "before", selection.ends)
-    after = cursor_of(page, "after", selection.start or selection.beginnings)
-    previous = page.fields.get("before") or page.fields.get("after", "")
+    before = selection.cursor(page, "before", selection.ends)
+    after = selection.cursor(page, "after", selection.start or selection.beginnings)
     forwards, backwards = (selection.browser(backwards=way, as_stored=as_stored) for way in (False, True))
     low = None if before is not None else after or selection.start
     if low is None:
@@ -99,18 +108,14 @@ async def _one_page(page: Page, selection: Selection) -> Listing:
         entries, high, _ = await forwards.page(low, RECORDS)
     return Listing(
         entries[::-1] if selection.start is None else entries,
-        older=page.here(before=cursor_text(low, previous), after=None)
-        if backwards.offsets_left(low)
-        else None,
-        newer=page.here(after=cursor_text(high, previous), before=None)
-        if forwards.offsets_left(high)
-        else None,
+        older=_url_at(page, selection, "before", low) if backwards.offsets_left(low) else None,
+        newer=_url_at(page, selection, "after", high) if forwards.offsets_left(high) else None,
     )
 
 
 async def _search(page: Page, selection: Selection, began: float) -> Listing:
     origin = selection.start or selection.ends
-    cursor = cursor_of(page, "at", origin)
+    cursor = selection.cursor(page, "at", origin)
     browser = selection.browser(backwards=selection.start is None, as_stored=bool(page.text("stored")))
     if cursor:
         step_seconds = min(STEP_SETUP_FACTOR * (time.monotonic() - began), STEP_SECONDS_MAX)
@@ -118,20 +123,24 @@ async def _search(page: Page, selection: Selection, began: float) -> Listing:
     else:
         found = await browser.page(origin, RECORDS, FIRST_SEARCH_SECONDS)
     left, total = browser.offsets_left(found.cursor), browser.offsets_left(origin)
-    unjudged, has_found = _unjudged(page, found), bool(found.entries or page.text("found"))
-    more = None
-    if left:
-        at = cursor_text(found.cursor, page.fields.get("at", ""))
-        more = page.here(at=at, unjudged=unjudged or None, found=1 if has_found else None)
-    # The key was not found in the partitions that it hashes to, so continue the search in all partitions.
-    elif selection.is_narrowed and not has_found:
-        more = page.here(all=1, at=None, unjudged=None)
-    return Listing(found.entries, more=more, searched=max(total - left, 0), total=total, unjudged=unjudged)
+    unjudged = _so_far(page, selection, "unjudged") + found.unjudged
+    matches = _so_far(page, selection, "found") + len(found.entries)
+    more = _url_at(page, selection, "at", found.cursor, unjudged=unjudged, found=matches) if left else None
+    return Listing(
+        found.entries,
+        more=more,
+        searched=max(total - left, 0),
+        total=total,
+        matches=matches,
+        unjudged=unjudged,
+    )
 
 
 async def _tail(page: Page, selection: Selection) -> Listing:
     """Return the newest records after the cursor `since`. A tail that cannot keep up skips to the end."""
-    since = cursor_of(page, "since", selection.beginnings)
+    since = selection.cursor(page, "since", selection.beginnings)
+    if selection.is_recreated:
+        since = selection.beginnings
     bounds = {
         partition: each._replace(start=max(each.start, since[partition] if since else 0))
         for partition, each in selection.reader.bounds.items()
@@ -139,21 +148,39 @@ async def _tail(page: Page, selection: Selection) -> Listing:
     reader = LogReader(page.cluster, page.name, bounds)
     browser = selection.browser(backwards=True, as_stored=bool(page.text("stored")), reader=reader)
     found = await browser.page(selection.ends, RECORDS, SEARCH_SECONDS if since else FIRST_SEARCH_SECONDS)
-    unjudged, gap = _unjudged(page, found), cursor_text(found.cursor, "")
-    place = {"before" if selection.wanted is None else "at": gap}
+    unjudged = _so_far(page, selection, "unjudged") + found.unjudged
+    skipped, deleted = (
+        (browser.offsets_left(found.cursor), selection.deleted_after(since)) if since else (0, 0)
+    )
+    missed = _so_far(page, selection, "missed") + skipped + deleted
+    place = {"before" if selection.wanted is None else "at": cursor_text(found.cursor, "")}
     return Listing(
         found.entries,
         unjudged=unjudged,
-        tail=page.here(
-            since=cursor_text(selection.ends, page.fields.get("since", "")), unjudged=unjudged or None
+        tail=_url_at(page, selection, "since", selection.ends, unjudged=unjudged, missed=missed),
+        skipped=skipped,
+        gap=page.here(
+            **dict.fromkeys(("live", "since", "unjudged", "missed", "from", "until")),
+            **place,
+            incarnation=selection.incarnation,
         ),
-        skipped=browser.offsets_left(found.cursor) if since else 0,
-        gap=page.here(live=None, since=None, unjudged=None, **{"from": None}, **place),
+        deleted=deleted,
+        missed=missed,
+        is_truncated=any(at > selection.reader.bounds[each].end for each, at in (since or {}).items()),
     )
 
 
-def _unjudged(page: Page, found: Found) -> int:
-    return (page.integer("unjudged", 0, INT64_MAX) or 0) + found.unjudged
+def _url_at(page: Page, selection: Selection, field: str, cursor: Cursor, **totals: int) -> str:
+    """Return the current URL with `cursor` as its only cursor, and with running totals that `_so_far` reads."""
+    others = dict.fromkeys(("before", "after", "at", "since"))
+    previous = next(filter(None, map(page.fields.get, (field, *others))), "")
+    text = cursor_text(cursor, "" if selection.is_recreated else previous)
+    counts = {name: count or None for name, count in totals.items()}
+    return page.here(**(others | {field: text}), incarnation=selection.incarnation, **counts)
+
+
+def _so_far(page: Page, selection: Selection, total: str) -> int:
+    return 0 if selection.is_recreated else page.integer(total, 0, INT64_MAX) or 0
 
 
 async def show_one(page: Page) -> Response:
@@ -196,11 +223,14 @@ async def entry_of(page: Page) -> Entry:
 
 
 async def download(page: Page) -> Response:
-    """Send the selected records as `kbroker consume --output json --isolation read_committed` prints them."""
-    selection = await selection_of(page, len((await page.cluster.topic(page.name)).partitions), is_whole=True)
-    if selection.silent:
-        raise Unreachable(
-            f"{page.name}-{selection.silent[0]} has no reachable leader. Choose another partition"
+    """Send the selected records as `kbroker consume --output json --isolation read_committed` prints them.
+
+    A file cannot say what it lacks. If a transaction holds records back, a page therefore explains that first.
+    """
+    selection = await selection_of(page, await page.cluster.topic(page.name), is_whole=True)
+    if not page.text("partial") and await _stays_held(page, selection):
+        return page.render(
+            "download_held.html", status=409, omissions=selection.omissions(), chosen=chosen_in(page)
         )
     start = selection.start or dict.fromkeys(selection.partitions, 0)
     # Read one record before streaming starts, because only until then can an error be shown as an error page.
@@ -211,6 +241,18 @@ async def download(page: Page) -> Response:
     return StreamingResponse(
         lines, headers=_attachment(f"{page.name}.jsonl"), media_type="application/x-ndjson"
     )
+
+
+async def _stays_held(page: Page, selection: Selection) -> bool:
+    """Wait for the transactions that hold back selected records, and return whether one of them is still open."""
+    deadline, bounds = time.monotonic() + TRANSACTION_SECONDS, selection.reader.bounds
+    while (held := selection.omissions().held) and time.monotonic() < deadline:
+        await asyncio.sleep(TRANSACTION_POLL_SECONDS)
+        places = [(page.name, partition) for partition in held]
+        stables = await known_offsets(page.cluster, places, LATEST, isolation=READ_COMMITTED)
+        for (_, partition), stable in stables.items():
+            bounds[partition] = bounds[partition]._replace(stable=min(stable, bounds[partition].end))
+    return bool(held)
 
 
 async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncIterator[bytes]:

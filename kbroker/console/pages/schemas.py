@@ -47,7 +47,7 @@ async def show(page: Page) -> Response:
     stored = await registry.version(page.name, page.integer("version", 1, INT32_MAX))
     return page.render(
         "subject.html",
-        **_subject(page, versions, stored.version),
+        **await _subject(page, versions, stored.version),
         **_schema(stored),
         level=await registry.level(page.name),
         command=page.commands.of_registry("schema show", f"{page.name}@{stored.version}"),
@@ -68,7 +68,7 @@ async def compare(page: Page) -> Response:
     lines = await asyncio.to_thread(difference, old, new)
     return page.render(
         "schema_difference.html",
-        **_subject(page, versions, new.version),
+        **await _subject(page, versions, new.version),
         old=old,
         new=new,
         lines=lines[:SHOWN_LINES_MAX],
@@ -117,9 +117,12 @@ async def _listing(page: Page, subjects: list[str]) -> dict[str, Any]:
     return {"rows": rows, "subjects": list(zip(rows.items, latest, strict=True))}
 
 
-def _subject(page: Page, versions: list[int], version: int | None) -> dict[str, Any]:
+async def _subject(page: Page, versions: list[int], version: int | None) -> dict[str, Any]:
     topic, _, part = page.name.rpartition("-")
-    return {"versions": versions, "version": version, "topic_name": topic if part in _PARTS else ""}
+    has_topic = (
+        bool(topic) and part in _PARTS and not (await page.cluster.metadata([topic])).topics[0].error_code
+    )
+    return {"versions": versions, "version": version, "topic_name": topic if has_topic else ""}
 
 
 def _schema(stored: Stored) -> dict[str, Any]:

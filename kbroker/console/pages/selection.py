@@ -1,30 +1,48 @@
-"""Parse the partitions, range, formats and filter in a topic page's URL, and convert cursors to and from URL text."""
+"""Parse the partitions, range, formats and filter in a topic page's URL, and convert cursors to and from URL text.
+
+Offsets mean nothing in a topic that was recreated under the same name. A URL or form with cursors therefore also has the
+topic's *incarnation*, and `Selection.cursor` ignores the cursors of another incarnation.
+
+`Selection.omissions` lists what a result cannot include, and the macro `omissions` shows that list on every page.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from kbroker.client import position_text
 from kbroker.client.browsing import Browser, Cursor
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.client.errors import ClientError
+from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.log_reader import BULK_BYTES, Bounds, LogReader
 from kbroker.client.positions import Position, offsets_of
 from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
 from kbroker.console.page import Page
 from kbroker.console.record_form import bytes_of_hex
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.times import MILLISECONDS_FROM
 
 SEARCHES = {"text": "Text", "jmespath": "JMESPath", "key": "Key", "key-hex": "Key in hex"}
 OFFSET_DIGITS_MAX = 19
 # The query parameters that select and decode records.
-PARAMETERS = ("q", "by", "partition", "from", "until", "all", "seen", "key_as", "as")
+PARAMETERS = ("q", "by", "partition", "from", "until", "key_as", "as")
 # The maximum time that a page waits for schemas. After that, the affected records are shown as hex, and the registry
 # requests continue in the background for the next page.
 SCHEMA_SECONDS = 2.0
+
+
+class Omissions(NamedTuple):
+    """The parts of a selection that a result leaves out, or that may still change."""
+
+    is_recreated: bool  # the request's cursors belonged to an earlier topic, so the result starts over
+    silent: list[int]  # the partitions without a reachable leader
+    held: dict[int, int]  # by partition, the number of offsets that an open transaction holds back
+    unjudged: int  # the number of records on which the filter could not be evaluated
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +54,8 @@ class Selection:
     decoder: RecordDecoder
     wanted: Filter | None
     start: Cursor | None  # the position to read forward from, or None to show the newest records first
-    is_narrowed: bool  # whether a key search is limited to the partitions that the key hashes to
+    incarnation: str  # a digest of the cluster id and the topic id
+    is_recreated: bool  # whether the request has another incarnation
 
     @property
     def silent(self) -> list[int]:
@@ -53,6 +72,24 @@ class Selection:
         """The cursor after the newest records."""
         return {partition: bounds.end for partition, bounds in self.reader.bounds.items()}
 
+    def cursor(self, page: Page, field: str, origin: Cursor) -> Cursor | None:
+        """Return the cursor in a field as `cursor_of` does, or None if the topic has been recreated since."""
+        return None if self.is_recreated else cursor_of(page, field, origin)
+
+    def omissions(self, unjudged: int = 0, *, start: Cursor | None = None) -> Omissions:
+        """Return what a result of this selection leaves out. `start` replaces the selection's own start."""
+        start = start or self.start or self.beginnings
+        held = {
+            partition: count
+            for partition, bounds in self.reader.bounds.items()
+            if (count := len(range(max(start[partition], bounds.stable), bounds.end)))
+        }
+        return Omissions(self.is_recreated, self.silent, held, unjudged)
+
+    def deleted_after(self, cursor: Cursor) -> int:
+        """Return the number of offsets from `cursor` onwards that have been deleted from the start of the log."""
+        return sum(max(start - cursor[partition], 0) for partition, start in self.beginnings.items())
+
     def browser(
         self, *, backwards: bool, as_stored: bool = False, reader: LogReader | None = None
     ) -> Browser:
@@ -67,33 +104,35 @@ class Selection:
 
 
 async def selection_of(
-    page: Page, partition_count: int, *, may_narrow: bool = False, is_whole: bool = False
+    page: Page, topic: MetadataResponseTopic, *, is_whole: bool = False, has_range: bool = True
 ) -> Selection:
-    """Build a `Selection` from the request's `PARAMETERS`.
+    """Build a `Selection` from the request's `PARAMETERS`. Without `has_range`, From and Until are ignored.
 
-    With `may_narrow`, a key search may cover only the partitions that the key hashes to, so the page must be able to
-    continue in all partitions. Set `is_whole` for downloads and forwarding, so that a search fails instead of missing
-    records if the schema registry is down.
+    Set `is_whole` for downloads and forwarding, which must fail instead of missing records if the schema registry or a
+    partition's leader is down.
     """
-    one, decoder = (
-        page.integer("partition", 0, partition_count - 1),
-        decoder_of(page, is_whole=is_whole and bool(page.fields.get("q"))),
-    )
+    one = page.integer("partition", 0, len(topic.partitions) - 1)
+    decoder = decoder_of(page, is_whole=is_whole and bool(page.fields.get("q")))
     wanted = _filter_of(page, decoder)
-    partitions = list(range(partition_count)) if one is None else [one]
-    if may_narrow and isinstance(wanted, ByKey | ByShownKey) and one is None and not page.text("all"):
-        usual = wanted.usual_partitions(partition_count)
-        # `seen` is a partition in which the key was found. If the key does not hash to it, another partitioner was used
-        # or partitions were added since, so search all partitions.
-        if page.integer("seen", 0, partition_count - 1) in (None, *usual):
-            partitions = sorted(usual)
+    # A key search reads every partition too. A key's partition depends on the producer and on the partition count.
+    partitions = list(range(len(topic.partitions))) if one is None else [one]
     bulk_bytes = 0 if wanted is None else BULK_BYTES
     reader = await LogReader.open(page.cluster, page.name, partitions, bulk_bytes=bulk_bytes)
-    start = await _cursor_at(page, "from", reader)
-    if until := await _cursor_at(page, "until", reader):
-        end_at(reader, until)
-    is_narrowed = one is None and len(partitions) < partition_count
-    return Selection(reader, partitions, decoder, wanted, start, is_narrowed)
+    start = await _apply_range(page, reader) if has_range else None
+    identity = f"{page.cluster.cluster_id} {topic.topic_id!r}"
+    incarnation = hashlib.sha256(identity.encode()).hexdigest()[:12]
+    is_recreated = page.text("incarnation") not in ("", incarnation)
+    selection = Selection(reader, partitions, decoder, wanted, start, incarnation, is_recreated)
+    if is_whole and selection.silent:
+        raise Unreachable(
+            f"{page.name}-{selection.silent[0]} has no reachable leader. Choose another partition"
+        )
+    return selection
+
+
+def chosen_in(page: Page) -> dict[str, str]:
+    """Return the request's `PARAMETERS` that are not empty."""
+    return {name: page.fields[name] for name in PARAMETERS if page.fields.get(name)}
 
 
 def end_at(reader: LogReader, ends: Mapping[int, int]) -> None:
@@ -114,7 +153,21 @@ def decoder_of(page: Page, *, is_whole: bool = False, topic: str | None = None) 
     )
 
 
-async def _cursor_at(page: Page, field: str, reader: LogReader) -> Cursor | None:
+async def _apply_range(page: Page, reader: LogReader) -> Cursor | None:
+    """Make the reader end at Until, and return the cursor at From. Raises ClientError if From is after Until."""
+    first, last = (_position_in(page, field, reader) for field in ("from", "until"))
+    # An age such as 15m moves on, and may pass Until while a search or a send continues from its cursor.
+    if first and last and position_text.is_after(first, last) and not page.text("incarnation"):
+        raise ClientError(
+            f"From ({page.text('from')}) is after Until ({page.text('until')}), so no record can match. Swap them"
+        )
+    start = None if first is None else await _cursor_at(page, first, reader)
+    if last is not None:
+        end_at(reader, await _cursor_at(page, last, reader))
+    return start
+
+
+def _position_in(page: Page, field: str, reader: LogReader) -> Position | None:
     where = position_of(page, field)
     if where is None:
         return None
@@ -123,6 +176,10 @@ async def _cursor_at(page: Page, field: str, reader: LogReader) -> Cursor | None
         where = position_text.parse(f"@{where.offset}", page.now_ms)
     if field == "until" and reader.bounds and (words := position_text.mistaken_end(where, end)):
         raise ClientError(words)
+    return where
+
+
+async def _cursor_at(page: Page, where: Position, reader: LogReader) -> Cursor:
     offsets = await offsets_of(page.cluster, [(page.name, each) for each in reader.bounds], where)
     return {partition: offset for (_, partition), offset in offsets.items()}
 

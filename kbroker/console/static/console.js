@@ -4,8 +4,7 @@
 
 const REFRESH_MS = 2000;
 const TAIL_MS = 1000;
-// A tail drops its oldest rows beyond this number. A search pauses when it has found so many more.
-const TAIL_ROWS_MAX = 200;
+// A search pauses when it has found this many more rows.
 const SEARCH_ROWS = 50;
 
 const byId = (id) => document.getElementById(id);
@@ -17,7 +16,8 @@ async function load(address, signal) {
   try {
     const response = await fetch(address, { signal });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
-    if (response.ok && !response.redirected) {
+    // A live part with an error status is still up to date, as on the page of a broker that is down.
+    if ((response.ok || page.getElementById("live")) && !response.redirected) {
       byId("stale").hidden = true;
       return page;
     }
@@ -42,26 +42,35 @@ async function repeat(step, intervalMs) {
   }
 }
 
-const focusable = (element) => [...element.querySelectorAll("a[href], button, [tabindex]")];
+// Return the elements that can replace a focused one after a refresh. A link is known by its address, because rows move.
+function alike(parent, focused) {
+  const href = focused.getAttribute("href");
+  const all = [...parent.querySelectorAll("a[href], button, summary, [tabindex]")];
+  return all.filter((each) => each.tagName === focused.tagName && each.getAttribute("href") === href);
+}
 
 async function refresh() {
   const fresh = (await load(location.href))?.getElementById("live");
   const live = byId("live");
   if (!fresh || !getSelection().isCollapsed || live.matches(":active")) return;
-  const focused = focusable(live).indexOf(document.activeElement);
+  const focused = document.activeElement;
+  const position = alike(live, focused).indexOf(focused);
+  const opened = [...live.querySelectorAll("details[open]")].map((each) => each.textContent);
+  for (const each of fresh.querySelectorAll("details")) each.open = opened.includes(each.textContent);
   const scrolled = [...live.querySelectorAll(".scroll")].map((each) => each.scrollLeft);
   live.replaceWith(fresh);
   fresh.querySelectorAll(".scroll").forEach((each, index) => (each.scrollLeft = scrolled[index] ?? 0));
   offerCopying();
-  focusable(fresh)[focused]?.focus({ preventScroll: true });
+  alike(fresh, focused)[position]?.focus({ preventScroll: true });
 }
 
-// Say which partitions the latest step of a tail or a search has left out, and how many records it could not judge.
+// Say what the latest step of a tail or a search has left out. If the topic was recreated, drop the earlier topic's rows.
 function showNotes(page) {
-  for (const id of ["silent", "notes"]) {
-    const fresh = page.getElementById(id);
-    if (fresh.textContent !== byId(id).textContent) byId(id).replaceWith(fresh);
-  }
+  const [notes, recreated] = ["notes", "recreated"].map((id) => page.getElementById(id));
+  if (notes.textContent !== byId("notes").textContent) byId("notes").replaceWith(notes);
+  if (recreated.hidden) return;
+  byId("recreated").replaceWith(recreated);
+  byId("records").replaceChildren();
 }
 
 async function follow() {
@@ -70,7 +79,7 @@ async function follow() {
   showNotes(page);
   const list = byId("records");
   list.prepend(...page.getElementById("records").children);
-  for (const row of [...list.children].slice(TAIL_ROWS_MAX)) {
+  for (const row of [...list.children].slice(Number(byId("tail").dataset.rowsMax))) {
     if (!row.querySelector("details[open]")) row.remove();
   }
   byId("tail").dataset.next = page.getElementById("tail").dataset.next;
