@@ -19,7 +19,7 @@ from kbroker.cli.help_layout import Command
 from kbroker.cli.output import printable
 from kbroker.cli.registry_option import is_typed, registry_option, required_registry
 from kbroker.client.decoding.names import PLAIN_FORMATS
-from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, Followed
+from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, Evidence
 from kbroker.sizes import counted, duration_text, size_text
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ def no_such_file(name: str, words: Sequence[str], command: str) -> str:
     type=click.Choice(list(PARTITIONERS)),
     help="The hash function that maps a key to its partition. Use the same partitioner as your "
     f"application: {MURMUR2} for {PARTITIONERS[MURMUR2]}; {CRC32} for {PARTITIONERS[CRC32]} [default: "
-    f"{MURMUR2}].",
+    f"{CRC32} if the topic's newest keys clearly follow it, and otherwise {MURMUR2}].",
 )
 @click.option(
     "--repartition", is_flag=True, help="With --input json, ignore the partition field and partition by key."
@@ -201,8 +201,7 @@ async def produce(
     """Produce records to a topic, from stdin or from files.
 
     Each line of stdin becomes a record. Each FILE becomes a single record. Keys are partitioned in the same way as
-    in the Java producer. If your application uses librdkafka, pass --partitioner crc32. Otherwise, a tombstone may
-    go to a different partition than the records that it should delete.
+    the topic's newest records, so that a tombstone reaches the records that it should delete.
 
     \b
     Examples:
@@ -234,8 +233,8 @@ async def produce(
             acks=ACKS[acks],
             codec=CODES[compression],
             turn=random_turn(),
-            partitioner=partitioner or MURMUR2,
-            on_other_hash=partial(warn_of_other_hash, topic),
+            partitioner=partitioner,
+            on_partitioner_chosen=partial(_announce_partitioner, topic),
             on_retry=_announce_retry if sys.stderr.isatty() else None,
             on_topic_created=partial(_announce_new_topic, topic) if sys.stderr.isatty() else None,
             on_possible_loss=_warn_of_possible_loss,
@@ -279,19 +278,6 @@ async def produce(
     if source.notice:
         click.echo(source.notice, err=True)
     summary(session, producer, read, time.monotonic() - began)
-
-
-def warn_of_other_hash(topic: str, followed: Followed) -> None:
-    """Warn that the topic seems to be written with another partitioner, so keys may go to the wrong partitions."""
-    other = followed.partitioner
-    click.echo(
-        f"warning: {topic} appears to be written with the {other} partitioner ({PARTITIONERS[other]}), which "
-        f"matches the placement of {followed.fitting} of the {followed.keys} newest keys. "
-        "This command uses a different partitioner, so "
-        "a record may go to a different partition than existing records with the same key, and a "
-        f"tombstone would then not delete them. Use --partitioner {other}",
-        err=True,
-    )
 
 
 async def encoders_of(
@@ -481,6 +467,22 @@ def _resume_advice(producer: Producer, names: Sequence[str]) -> str:
 
 def _place(line: int, names: Sequence[str]) -> str:
     return names[line - 1] if names else f"line {line}"
+
+
+def _announce_partitioner(topic: str, evidence: Evidence) -> None:
+    if evidence.partitioner == CRC32:
+        click.echo(
+            f"using the {CRC32} partitioner ({PARTITIONERS[CRC32]}), because {evidence.in_words(topic)}",
+            err=True,
+        )
+    elif evidence.is_doubtful:
+        click.echo(
+            f"warning: using the {MURMUR2} partitioner, because the topic's partitioner is unclear: "
+            f"{evidence.in_words(topic)}. If its producers use {CRC32} ({PARTITIONERS[CRC32]}), records can go to "
+            f"other partitions than earlier records with the same key. In that case, pass --partitioner {CRC32}, and "
+            "send any tombstones again",
+            err=True,
+        )
 
 
 def _announce_new_topic(topic: str) -> None:

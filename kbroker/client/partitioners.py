@@ -1,4 +1,4 @@
-"""The two hashes with which standard clients partition keys, and a check for which hash placed a topic's keys."""
+"""The two hashes with which standard clients partition keys, and the rule that chooses one of them for a topic."""
 
 from __future__ import annotations
 
@@ -12,17 +12,43 @@ PARTITIONERS = {MURMUR2: "Java, kafka-python, franz-go", CRC32: "librdkafka, con
 
 # Longer keys are ignored when detecting the partitioner, because murmur2 takes 0.1 ms per KB in Python.
 JUDGED_KEY_BYTES_MAX = 1024
-# The fraction of keys that must be in the partition that a hash selects. The other keys may have been written before
-# partitions were added.
-FOLLOWING_SHARE_MIN = 0.75
+# CRC32 is chosen only if at least this many keys fit it and not murmur2. Fewer keys can fit by chance, for example if
+# they were written before partitions were added.
+CRC32_KEYS_MIN = 16
+# The keys that fit only CRC32 must also outnumber those that fit only murmur2 by this factor. A few of the latter are
+# tolerated, because they are usually left from a repair with another tool.
+CRC32_LEAD_MIN = 10
 
 
-class Followed(NamedTuple):
-    """A partitioner that was detected from sampled keys. `fitting` of the `keys` keys are in the partition it selects."""
+class Evidence(NamedTuple):
+    """The hashes that a sample of a topic's stored keys fits, and the partitioner that follows from them."""
 
-    partitioner: str
-    fitting: int
-    keys: int
+    keys: int = 0
+    only_crc32: int = 0
+    only_murmur2: int = 0
+    is_late: bool = False  # a part of the sample did not arrive
+
+    @property
+    def partitioner(self) -> str:
+        """The partitioner to use if the user specified none."""
+        return (
+            CRC32 if self.only_crc32 >= max(CRC32_KEYS_MIN, CRC32_LEAD_MIN * self.only_murmur2) else MURMUR2
+        )
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether `partitioner` is murmur2 although the topic's producers may use CRC32."""
+        may_be_crc32 = self.only_crc32 > 0 or (self.is_late and not self.only_murmur2)
+        return may_be_crc32 and self.partitioner == MURMUR2
+
+    def in_words(self, topic: str) -> str:
+        """Return the reason for the choice, as a clause."""
+        if self.is_late and not self.only_crc32:
+            return f"the newest records of {topic} could not be read in time"
+        return (
+            f"among the newest keys of {topic}, {self.only_crc32} fit only {CRC32} and {self.only_murmur2} fit only "
+            f"{MURMUR2}"
+        )
 
 
 def partition_of(key: bytes, partitions: int, partitioner: str) -> int:
@@ -30,20 +56,14 @@ def partition_of(key: bytes, partitions: int, partitioner: str) -> int:
     return (zlib.crc32(key) if partitioner == CRC32 else murmur2(key) & 0x7FFFFFFF) % partitions
 
 
-def followed_instead(
-    partitioner: str, placed: Iterable[tuple[bytes | None, int]], partitions: int
-) -> Followed | None:
-    """Return the other hash (murmur2 or CRC32) if it matches most stored keys, and more keys than `partitioner` does.
-
-    `placed` has the stored keys with their partitions. Keys from a custom partitioner match neither hash.
-    """
+def evidence_in(placed: Iterable[tuple[bytes | None, int]], partitions: int) -> Evidence:
+    """Count the distinct keys that fit each hash. `placed` has stored keys with their partitions."""
     judged = {(key, at) for key, at in placed if key and len(key) <= JUDGED_KEY_BYTES_MAX}
-    other = CRC32 if partitioner == MURMUR2 else MURMUR2
-    ours, theirs = (
-        sum(partition_of(key, partitions, each) == at for key, at in judged) for each in (partitioner, other)
+    by_crc32, by_murmur2 = (
+        {(key, at) for key, at in judged if partition_of(key, partitions, each) == at}
+        for each in (CRC32, MURMUR2)
     )
-    is_followed = theirs > ours and theirs >= FOLLOWING_SHARE_MIN * len(judged)
-    return Followed(other, theirs, len(judged)) if is_followed else None
+    return Evidence(len(judged), len(by_crc32 - by_murmur2), len(by_murmur2 - by_crc32))
 
 
 def murmur2(data: bytes) -> int:

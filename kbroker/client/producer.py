@@ -40,7 +40,7 @@ from kbroker.client.bodies import Body, halves, join_first
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address, Connection
 from kbroker.client.errors import BadLine, Cause, ClientError, CreationDenied, TooOld, TopicError, code_of
-from kbroker.client.partitioners import MURMUR2, Followed, partition_of
+from kbroker.client.partitioners import MURMUR2, Evidence, partition_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataResponseTopic
@@ -107,17 +107,18 @@ class Producer:
         acks: int = ACKS_ALL,
         codec: int = compression.NONE,
         turn: int = 0,
-        partitioner: str = MURMUR2,
-        on_other_hash: Callable[[Followed], None] | None = None,
+        partitioner: str | None = MURMUR2,
+        on_partitioner_chosen: Callable[[Evidence], None] | None = None,
         on_retry: Callable[[str], None] | None = None,
         on_topic_created: Callable[[], None] | None = None,
         on_possible_loss: Callable[[Address], None] | None = None,
     ) -> None:
         """Records without keys go to the partitions in rotation, beginning after partition `turn`.
 
-        `on_other_hash` is called before the first keyed record is sent, if the topic's newest keys were partitioned with a
-        different hash than `partitioner`. `on_retry` gets the first message with which a broker reports a retriable error.
-        `on_possible_loss` gets the address of the first connection that is lost after a batch with acks=0.
+        If `partitioner` is None, `choose_partitioner` must be called before the first key is hashed, and passes its
+        evidence to `on_partitioner_chosen`. `on_retry` gets the first message with which a broker reports
+        a retriable error. `on_possible_loss` gets the address of the first connection that is lost after a batch with
+        acks=0.
         """
         self.topic = topic
         self.partitioner = partitioner
@@ -144,7 +145,7 @@ class Producer:
         self._dequeued = asyncio.Event()
         self._next = turn
         self._by_key: dict[bytes, int] = {}
-        self._on_other_hash = on_other_hash  # None once the check has run
+        self._on_partitioner_chosen = on_partitioner_chosen
         self._on_retry = on_retry  # None once it was called
         self._on_possible_loss = on_possible_loss  # None once it was called
         self._on_topic_created = on_topic_created
@@ -191,10 +192,22 @@ class Producer:
         self._next = (self._next + 1) % self.partitions
         return self._next
 
+    async def choose_partitioner(self) -> None:
+        """Follow the partitioner of the topic's newest keys."""
+        evidence = Evidence()
+        if self.partitions > 1:
+            from kbroker.client.newest_keys import evidence_of
+
+            evidence = await evidence_of(self._cluster, self.topic)
+        self.partitioner = evidence.partitioner
+        if self._on_partitioner_chosen is not None:
+            self._on_partitioner_chosen(evidence)
+
     def partition_of(self, key: bytes) -> int:
         """Return the partition that the partitioner chooses for a key."""
         found = self._by_key.get(key)
         if found is None:
+            assert self.partitioner is not None, "`choose_partitioner` was not called"
             if len(self._by_key) >= KEYS_KEPT_MAX:
                 self._by_key.clear()
             found = self._by_key[key] = partition_of(key, self.partitions, self.partitioner)
@@ -202,8 +215,6 @@ class Producer:
 
     async def send(self, partition: int, body: Body) -> None:
         """Queue encoded records for a partition, once there is room. An earlier failure is raised here or by `flush`."""
-        if self._by_key and self._on_other_hash is not None and self.partitions > 1:
-            await self._check_hash(self._on_other_hash)
         queue = self._queues.get(partition)
         if queue is None:
             if not 0 <= partition < self.partitions:
@@ -293,13 +304,6 @@ class Producer:
             if queue.task.done() and not queue.task.cancelled()
         ]
         return sorted(filter(None, ended), key=lambda error: getattr(error, "line", 0))
-
-    async def _check_hash(self, report: Callable[[Followed], None]) -> None:
-        from kbroker.client.newest_keys import other_hash_of
-
-        self._on_other_hash = None
-        if followed := await other_hash_of(self._cluster, self.topic, self.partitioner):
-            report(followed)
 
     async def _next_chunk(self, chunks: AsyncIterator[T]) -> T | None:
         await self._until(

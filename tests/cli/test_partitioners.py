@@ -1,4 +1,4 @@
-"""`produce --partitioner` beside stock clients, and the warning when a topic's keys follow the other hash."""
+"""`produce --partitioner` beside stock clients, and the choice of a partitioner without that option."""
 
 import json
 
@@ -6,15 +6,17 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.client import newest_keys
+from kbroker.client.partitioners import partition_of
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 
-KEYS = [f"customer-{number}" for number in range(12)]
+KEYS = [f"customer-{number}" for number in range(60)]
 TOMBSTONES = "".join(f"{key}:\n" for key in KEYS).encode()
-# Our name of a hash, librdkafka's, and the other hash.
+# Our name of a hash, and librdkafka's.
 HASHES = pytest.mark.parametrize(
-    "ours, theirs, other", [("crc32", "consistent_random", "murmur2"), ("murmur2", "murmur2_random", "crc32")]
+    "ours, theirs", [("crc32", "consistent_random"), ("murmur2", "murmur2_random")]
 )
+USING_CRC32, UNCLEAR = "using the crc32 partitioner (", "warning: using the murmur2 partitioner, because"
 
 
 @pytest.fixture(autouse=True)
@@ -22,12 +24,16 @@ def patient(monkeypatch):
     monkeypatch.setattr(newest_keys, "SECONDS_MAX", LIMIT_S)
 
 
-def write(broker, topic, partitioner, keys=KEYS):
+def write(broker, topic, partitioner, keys=KEYS, value="theirs"):
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "partitioner": partitioner})
     producer.list_topics(topic, LIMIT_S)
     for key in keys:
-        producer.produce(topic, "theirs", key)
+        producer.produce(topic, value, key)
     assert 0 == producer.flush(LIMIT_S)
+
+
+def by_murmur2(keys):
+    return {key.encode(): partition_of(key.encode(), 3, "murmur2") for key in keys}
 
 
 def places(broker, topic, value):
@@ -36,7 +42,7 @@ def places(broker, topic, value):
 
 @HASHES
 @pytest.mark.parametrize("options", [("-K", ":"), ("-K", ":", "-Z"), ("-i", "json")])
-def test_keys_reach_the_partitions_that_librdkafka_chooses(cli, broker, topic, ours, theirs, other, options):
+def test_keys_reach_the_partitions_that_librdkafka_chooses(cli, broker, topic, ours, theirs, options):
     keys = [*KEYS, "größe", "x" * 5000]
     write(broker, topic, theirs, keys)
     lines = [
@@ -58,16 +64,52 @@ def test_an_empty_key_is_hashed(cli, broker, topic, ours, theirs):
 
 
 @HASHES
-def test_the_other_hash_gets_a_warning_and_its_tombstones_cause_none(cli, broker, topic, ours, theirs, other):
+@pytest.mark.parametrize("options", [("-K", ":"), ("-K", ":", "-Z"), ("-i", "json", "--repartition")])
+def test_keys_follow_the_partitioner_of_the_topic(cli, broker, topic, ours, theirs, options):
     write(broker, topic, theirs)
+    lines = [
+        json.dumps({"key": key, "value": "ours"}) if "json" in options else f"{key}:ours" for key in KEYS
+    ]
 
-    wrong = cli("produce", topic, "-K", ":", "-Z", "--partitioner", other, stdin=TOMBSTONES)
-    right = cli("produce", topic, "-K", ":", "-Z", "--partitioner", ours, stdin=TOMBSTONES)
+    done = cli("produce", topic, *options, stdin="\n".join(lines).encode())
 
-    assert wrong.err.startswith(f"warning: {topic} appears to be written with the {ours} partitioner (")
-    assert "12 of the 12 newest keys" in wrong.err
-    assert wrong.err.endswith(f"Use --partitioner {ours}\n")
-    assert ("", 36) == (right.err, len(broker.records(topic)))
+    assert places(broker, topic, b"theirs") == places(broker, topic, b"ours")
+    assert [USING_CRC32] * (ours == "crc32") == [line[: len(USING_CRC32)] for line in done.err.splitlines()]
+
+
+def test_a_given_partitioner_wins_and_its_tombstones_mislead_no_later_command(cli, broker, topic):
+    write(broker, topic, "consistent_random")
+
+    given = cli("produce", topic, "-K", ":", "-Z", "--partitioner", "murmur2", stdin=TOMBSTONES * 2)
+    assert ("", by_murmur2(KEYS)) == (given.err, places(broker, topic, None))
+    cli("produce", topic, "-K", ":", stdin=TOMBSTONES)
+
+    assert places(broker, topic, b"theirs") == places(broker, topic, b"")
+
+
+@pytest.mark.parametrize("newest", ["a hot key", "tombstones"])
+def test_older_keys_decide_if_the_newest_are_too_few(cli, broker, topic, newest):
+    write(broker, topic, "consistent_random")
+    if newest == "a hot key":
+        write(broker, topic, "consistent_random", [f"hot-{number % 6}" for number in range(300)], "hot")
+    else:
+        write(broker, topic, "consistent_random", [f"deleted-{number}" for number in range(300)], None)
+
+    cli("produce", topic, "-K", ":", stdin=TOMBSTONES)
+
+    assert places(broker, topic, b"theirs") == places(broker, topic, b"")
+
+
+@pytest.mark.parametrize("evidence", ["weak", "mixed"])
+def test_unclear_evidence_gets_murmur2_and_a_warning(cli, broker, topic, evidence):
+    write(broker, topic, "consistent_random", KEYS[:15] if evidence == "weak" else KEYS)
+    if evidence == "mixed":
+        write(broker, topic, "murmur2_random", [f"java-{number}" for number in range(24)])
+
+    done = cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES)
+
+    assert (True, True) == (done.err.startswith(UNCLEAR), "--partitioner crc32" in done.err)
+    assert by_murmur2(KEYS) == places(broker, topic, None)
 
 
 @pytest.mark.parametrize(
@@ -78,7 +120,7 @@ def test_the_other_hash_gets_a_warning_and_its_tombstones_cause_none(cli, broker
         (("-i", "json"), b'{"key": "k", "value": "v", "partition": 1}'),
     ],
 )
-def test_records_whose_keys_are_not_hashed_get_no_warning(cli, broker, topic, options, line):
+def test_records_whose_keys_are_not_hashed_get_no_notice(cli, broker, topic, options, line):
     write(broker, topic, "consistent_random")
 
     assert "" == cli("produce", topic, *options, stdin=line).err
@@ -88,15 +130,17 @@ def test_only_the_newest_keys_are_judged(cli, broker, topic):
     write(broker, topic, "murmur2_random", [f"old-{number}" for number in range(500)])
     write(broker, topic, "consistent_random", [f"new-{number}" for number in range(100)])
 
-    assert "48 of the 48 newest keys" in cli("produce", topic, "-k", "k", stdin=b"v").err
+    assert cli("produce", topic, "-k", "k", stdin=b"v").err.startswith(USING_CRC32)
 
 
-def test_a_topic_that_cannot_be_fetched_in_time_is_written_without_a_warning(cli, broker, topic, monkeypatch):
+def test_a_topic_that_cannot_be_fetched_in_time_gets_murmur2_and_a_warning(cli, broker, topic, monkeypatch):
     write(broker, topic, "consistent_random")
     monkeypatch.setattr(newest_keys, "SECONDS_MAX", 0)
 
-    assert "" == cli("produce", topic, "-k", "k", stdin=b"ours").err
-    assert [b"k"] == list(places(broker, topic, b"ours"))
+    done = cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES)
+
+    assert (True, True) == (done.err.startswith(UNCLEAR), "could not be read in time" in done.err)
+    assert by_murmur2(KEYS) == places(broker, topic, None)
 
 
 def test_without_the_right_to_read_nothing_is_checked_or_denied(cli, tmp_path, monkeypatch):
@@ -109,10 +153,11 @@ def test_without_the_right_to_read_nothing_is_checked_or_denied(cli, tmp_path, m
     with Broker(options) as broker:
         monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
         write(broker, broker.create_topic("t", 3), "consistent_random")
-        assert "warning" in cli("produce", "t", "-K", ":", "-Z", stdin=TOMBSTONES).err
+        assert USING_CRC32 in cli("produce", "t", "-K", ":", "-Z", stdin=TOMBSTONES).err
         cli("acl", "allow", "User:ANONYMOUS", "write", "--topic", "t")
 
-        assert "" == cli("produce", "t", "-K", ":", "-Z", stdin=TOMBSTONES).err
+        assert "" == cli("produce", "t", "-K", ":", stdin=TOMBSTONES).err
+        assert by_murmur2(KEYS) == places(broker, "t", b"")
 
     assert '"denied"' not in audit.read_text()
 

@@ -92,9 +92,9 @@ async def browse(cluster, topic):
 
 
 async def sample_keys(cluster, topic):
-    placed = []
-    await newest_keys._sample(cluster, topic, await cluster.leader_id(topic, 0), [0], placed)
-    return [int(key) for key, _ in placed]
+    sample = newest_keys._Sample(cluster, topic)
+    await sample.begin(await cluster.leader_id(topic, 0), [0])
+    return "late" if sample.is_late else [int(key) for key, _ in sample.values]
 
 
 async def mirror(cluster, topic):
@@ -116,11 +116,11 @@ async def external_broker(cluster, topic):
 
 
 TOPICS = "throttled", "deleted", "slow"
-# A part of the result or the error, by topic. The sample is only advice; mirror and registry ask again later.
+# A part of the result or the error, by topic. The mirror and the registry ask again later.
 EXPECTED = {
     consume: ("[0, 1]", "wanted=0, found=1", "waiting for offset 0 of slow-0"),
     browse: ("[0, 1]", "[1]", "offset 0 of slow-0 is tiered, and has not arrived"),
-    sample_keys: ("[]", "[1]", "[]"),
+    sample_keys: ("late", "[1]", "late"),
     mirror: ("THROTTLING_QUOTA_EXCEEDED", "Outcome.OUT_OF_RANGE", "slow-0 returned no records at offset 0"),
     registry: ("[]", "the topic deleted cannot be read: the partition has no record", "[]"),
     restore: ("True", "False", "slow may already be restored"),

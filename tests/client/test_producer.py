@@ -7,7 +7,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from kbroker.client.bodies import RECORDS_MAX, body_of, halves, join_first
-from kbroker.client.partitioners import CRC32, MURMUR2, Followed, followed_instead, murmur2, partition_of
+from kbroker.client.partitioners import CRC32, MURMUR2, Evidence, evidence_in, murmur2, partition_of
 from kbroker.protocol.records import Record, RecordBatch, decode_records
 
 
@@ -26,26 +26,44 @@ def test_the_hash_is_javas(key, signed):
     assert signed & 0xFFFFFFFF == murmur2(key)
 
 
-KEYS = [b"key-%d" % number for number in range(40)]
+KEYS = [b"key-%d" % number for number in range(400)]
+
+
+def hashed(partitioner, partitions):
+    return [(key, partition_of(key, partitions, partitioner)) for key in KEYS]
 
 
 @pytest.mark.parametrize("partitions", [2, 3, 6, 100])
-@pytest.mark.parametrize(("stored", "other"), [(CRC32, MURMUR2), (MURMUR2, CRC32)])
-def test_keys_follow_the_hash_that_placed_them(partitions, stored, other):
-    placed = [(key, partition_of(key, partitions, stored)) for key in KEYS]
+@pytest.mark.parametrize("stored", [CRC32, MURMUR2])
+def test_keys_follow_the_hash_that_placed_them(partitions, stored):
     unjudged = [(None, 1), (b"", 1), (b"x" * 2000, 1)]
 
-    assert Followed(stored, 40, 40) == followed_instead(other, placed * 2 + unjudged, partitions)
-    assert followed_instead(stored, placed, partitions) is None
+    found = evidence_in(hashed(stored, partitions) * 2 + unjudged, partitions)
+
+    assert (stored, False, 400) == (found.partitioner, found.is_doubtful, found.keys)
 
 
-@pytest.mark.parametrize("partitions", [1, 2, 3, 6, 100])
-@pytest.mark.parametrize("partitioner", [CRC32, MURMUR2])
-def test_keys_that_a_rule_of_their_own_placed_follow_no_hash(partitions, partitioner):
-    placed = [(key, number % partitions) for number, key in enumerate(KEYS)]
+@pytest.mark.parametrize(("before", "after"), [(1, 2), (2, 3), (3, 4), (3, 6), (5, 12)])
+def test_keys_that_fit_crc32_by_chance_after_partitions_were_added_do_not_decide(before, after):
+    found = evidence_in(hashed(MURMUR2, before), after)
 
-    assert followed_instead(partitioner, placed, partitions) is None
-    assert followed_instead(partitioner, [], partitions) is None
+    assert (MURMUR2, True, True) == (found.partitioner, found.is_doubtful, found.only_crc32 >= 16)
+
+
+@pytest.mark.parametrize(
+    ("evidence", "partitioner", "is_doubtful"),
+    [
+        (Evidence(), MURMUR2, False),
+        (Evidence(40, only_crc32=15), MURMUR2, True),
+        (Evidence(40, only_crc32=16), CRC32, False),
+        (Evidence(40, only_crc32=20, only_murmur2=2), CRC32, False),
+        (Evidence(40, only_crc32=20, only_murmur2=3), MURMUR2, True),
+        (Evidence(is_late=True), MURMUR2, True),
+        (Evidence(40, only_murmur2=20, is_late=True), MURMUR2, False),
+    ],
+)
+def test_only_strong_evidence_leads_to_crc32(evidence, partitioner, is_doubtful):
+    assert (partitioner, is_doubtful) == (evidence.partitioner, evidence.is_doubtful)
 
 
 DATA = st.none() | st.binary(max_size=5)

@@ -290,7 +290,7 @@ def test_a_tombstone_by_the_other_hash_is_asked_about_and_then_reaches_its_key(b
     assert 12 == len(broker.records(name))
     visitor.follow(visitor.post(path, **hidden_fields(confirming), confirmed=1))
 
-    assert "matches the placement of 12 of the topic's 12 newest keys" in asked.text
+    assert "fit only crc32 and 0 fit only murmur2" in asked.text
     assert (13, placed) == (len(broker.records(name)), partitions_of_keys(broker, name))
 
 

@@ -67,6 +67,8 @@ class PairSource:
     async def send(self, lines: list[bytes], first: int) -> None:
         """Send each line to the specified partition, or else to the partition for its key."""
         producer, separator, fixed = self._producer, self._separator, self._partition
+        if fixed is None and producer.partitioner is None:
+            await producer.choose_partitioner()
         by_partition: dict[int, tuple[list[tuple[bytes, bytes]], list[int]]]
         by_partition = defaultdict(lambda: ([], []))
         for number, line in enumerate(lines, first):
@@ -184,6 +186,8 @@ async def send_records(producer: Producer, numbered: Iterable[tuple[int, Record,
     for number, record, named in numbered:
         partition = named
         if partition is None:
+            if producer.partitioner is None and record.key is not None:
+                await producer.choose_partitioner()
             partition = turn if record.key is None else producer.partition_of(record.key)
         records, numbers = by_partition[partition]
         records.append(record)

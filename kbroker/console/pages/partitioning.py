@@ -9,8 +9,8 @@ from starlette.responses import Response
 
 from kbroker.client.browsing import Entry
 from kbroker.client.errors import ClientError
-from kbroker.client.newest_keys import other_hash_of
-from kbroker.client.partitioners import MURMUR2, PARTITIONERS, followed_instead
+from kbroker.client.newest_keys import evidence_of
+from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, evidence_in
 from kbroker.console.page import Page
 
 
@@ -28,10 +28,11 @@ def choices(page: Page, entries: Iterable[Entry] = (), partitions: int = 0) -> d
     The default is murmur2, unless the keys in `entries` show that another partitioner chose their partitions.
     `partitions` is the partition count of their topic.
     """
-    followed = followed_instead(MURMUR2, ((each.record.key, each.partition) for each in entries), partitions)
+    found = evidence_in(((each.record.key, each.partition) for each in entries), partitions)
     return {
         "partitioners": [(name, f"{name}: {clients}") for name, clients in PARTITIONERS.items()],
-        "partitioner": page.text("partitioner") or (followed.partitioner if followed else MURMUR2),
+        "partitioner": page.text("partitioner")
+        or (CRC32 if found.only_crc32 > found.only_murmur2 else MURMUR2),
     }
 
 
@@ -41,10 +42,11 @@ async def question_about_hash(page: Page, topic: str, back: str) -> Response | N
     if "hash_confirmed" in page.fields or page.is_confirmed:
         return None
     chosen = partitioner_of(page)
-    followed = await other_hash_of(page.cluster, topic, chosen)
-    if followed is None:
+    found = await evidence_of(page.cluster, topic)
+    other = CRC32 if found.only_crc32 > found.only_murmur2 else MURMUR2
+    if other == chosen or found.only_crc32 == found.only_murmur2:
         return None
-    clients = PARTITIONERS[followed.partitioner]
+    reason, clients = found.in_words(topic), PARTITIONERS[other]
     return page.render(
-        "other_hash.html", topic=topic, chosen=chosen, followed=followed, clients=clients, back=back
+        "other_hash.html", topic=topic, chosen=chosen, other=other, reason=reason, clients=clients, back=back
     )
