@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from kbroker.bootstrap import PROTOCOLS, Servers, parse_servers
 from kbroker.cli.indirect_options import jaas_line, resolved
+from kbroker.cli.login_scope import BOOTSTRAP_VARIABLE, check_bootstrap_variable, login_variables
 from kbroker.cli.profiles import Choice, Profiles, exposure_of
 from kbroker.client.changes import Changes
 from kbroker.client.commands import ADMIN_FILE, DEFAULT_CLUSTER, ClusterCommands
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 DEFAULT_SERVERS = "localhost"
 BOOTSTRAP = "bootstrap.servers"
 LIBRDKAFKA_BOOTSTRAP = "metadata.broker.list"
-VARIABLE = "KBROKER_BOOTSTRAP"
 PASSWORD_VARIABLE, PASSWORD_FILE_VARIABLE = "KBROKER_PASSWORD", "KBROKER_PASSWORD_FILE"
 PEM = "PEM"
 # A larger file was probably specified by mistake. Even a system's complete CA bundle is only about 250 KB.
@@ -67,7 +67,7 @@ def reach(
     origin: str = "",
     by_variable: bool = False,
     environment: Mapping[str, str] = os.environ,
-    takes_password_variables: bool = True,
+    is_mirror_source: bool = False,
     ask_password: AskPassword | None = None,
 ) -> ClientSettings:
     """Build the client settings from the flags and from the `properties` that were read from `file`. Flags take precedence.
@@ -81,12 +81,13 @@ def reach(
         _check_names(properties, file, addressed=bootstrap is not None)
     general = ("security.protocol", "client.id", *([BOOTSTRAP] if bootstrap is None else []))
     properties = {**properties, **resolved(properties, general, environment)}
+    servers = _servers(
+        bootstrap, properties, file, BOOTSTRAP_VARIABLE if by_variable else "--bootstrap-server"
+    )
     if by_variable:
-        # Ignore an unresolved placeholder here, because the file's address is only needed for the notice that
-        # KBROKER_BOOTSTRAP overrides it.
-        with suppress(ClientError):
+        with suppress(ClientError):  # the check reports an unresolved placeholder as a different address
             properties = {**properties, **resolved(properties, (BOOTSTRAP,), environment)}
-    servers = _servers(bootstrap, properties, file, VARIABLE if by_variable else "--bootstrap-server")
+        check_bootstrap_variable(servers, properties.get(BOOTSTRAP, ""), file)
     protocol = properties.get("security.protocol", "PLAINTEXT").strip().upper()
     if protocol not in PROTOCOLS:
         raise ClientError(
@@ -107,15 +108,17 @@ def reach(
         check_certificate=not has_tls or ca is not None or _checks_certificate(properties),
         ssl_options=options,
         typed=typed,
-        notice=_notice(servers, properties, file, environment) if by_variable else "",
+        notice=_profile_notice(servers, environment) if by_variable and file is None else "",
         overridden="" if by_variable or is_of_file else _overridden(servers, properties, file, environment),
-        origin=VARIABLE if by_variable else origin if is_of_file else "",
+        origin=BOOTSTRAP_VARIABLE if by_variable else origin if is_of_file else "",
         changes=Changes(origin if is_read_only(properties, file) else ""),
         tls_files=_tls_files(properties, {"--ca": ca, "--cert": cert, "--key": key}, file) if has_tls else {},
     )
     # Commands that messages suggest must reach the same cluster. They need -b with the addresses from `properties` if the
-    # properties did not come from a file, or if KBROKER_BOOTSTRAP would override the file.
-    needs_flag = bootstrap is None and BOOTSTRAP in properties and (file is None or VARIABLE in environment)
+    # properties did not come from a file, or if KBROKER_BOOTSTRAP could conflict with the file.
+    needs_flag = (
+        bootstrap is None and BOOTSTRAP in properties and (file is None or BOOTSTRAP_VARIABLE in environment)
+    )
     flags = {
         "-b": settings.servers if needs_flag else None if by_variable else bootstrap,
         "--command-config": file,
@@ -133,14 +136,15 @@ def reach(
         settings = replace(settings, registry_fault=str(error))
     if not has_sasl:
         return settings
+    variables = login_variables(environment, is_mirror_source=is_mirror_source)
     login = _login_options(properties, sasl_user, sasl_mechanism, environment)
-    variables = environment if takes_password_variables else {}
+    login |= _jaas_login(login, variables)
     ask = ask_password and partial(ask_password, settings.target)
     return replace(settings, sasl=_credentials(login, sasl_user, variables, ask))
 
 
 def reach_by_profile(
-    choice: Choice, *, ask_password: AskPassword | None = None, takes_password_variables: bool = True
+    choice: Choice, *, ask_password: AskPassword | None = None, is_mirror_source: bool = False
 ) -> ClientSettings:
     """Return the client settings of a profile. Flags and KBROKER_BOOTSTRAP cannot override its addresses."""
     origin = f"profile {choice.name}"
@@ -158,14 +162,14 @@ def reach_by_profile(
         file=choice.file,
         origin=origin,
         ask_password=ask_password,
-        takes_password_variables=takes_password_variables,
+        is_mirror_source=is_mirror_source,
     )
-    servers, variable = settings.servers, os.environ.get(VARIABLE, "")
+    servers, variable = settings.servers, os.environ.get(BOOTSTRAP_VARIABLE, "")
     lines = [exposure_of(choice.file)]
     if not choice.is_typed:
         lines.append(f"using {origin}: {servers}{', read-only' if settings.changes.read_only_by else ''}")
     elif variable not in ("", servers):
-        lines.append(f"--profile overrides {VARIABLE}: connecting to {servers}, not {variable}")
+        lines.append(f"--profile overrides {BOOTSTRAP_VARIABLE}: connecting to {servers}, not {variable}")
     notice = "\n".join(filter(None, lines))
     commands = _commands(
         settings,
@@ -371,7 +375,7 @@ def _librdkafka_pem(options: Mapping[str, str], prefix: str) -> str:
 def _login_options(
     properties: Mapping[str, str], user: str | None, mechanism: str | None, environment: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the SASL options. Flags take precedence over the properties, and the properties over the JAAS file."""
+    """Return the SASL options. Flags take precedence over the properties."""
     # An empty value usually comes from an unset shell variable, so do not fall back to the file's user.
     if user == "":
         raise ClientError("--sasl-user is empty. Specify a name, or omit the option")
@@ -384,12 +388,16 @@ def _login_options(
         # refer to another user's secret.
         options = {name: value for name, value in properties.items() if "${" not in value}
     flags = {"sasl.username": user, "sasl.mechanism": mechanism}
-    options |= {name: value for name, value in flags.items() if value}
-    if not any(map(options.get, _OWN_LOGIN)):
-        named = (options.get("sasl.mechanism") or options.get("sasl.mechanisms", "")).strip().upper()
-        if line := jaas_line(named, environment):
-            options["sasl.jaas.config"] = line
-    return options
+    return options | {name: value for name, value in flags.items() if value}
+
+
+def _jaas_login(options: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return sasl.jaas.config from the JAAS file in KAFKA_OPTS, unless the options have a login of their own."""
+    if any(map(options.get, _OWN_LOGIN)):
+        return {}
+    named = (options.get("sasl.mechanism") or options.get("sasl.mechanisms", "")).strip().upper()
+    line = jaas_line(named, variables)
+    return {"sasl.jaas.config": line} if line else {}
 
 
 def _credentials(
@@ -468,25 +476,20 @@ def _check_means_no_cluster(properties: Mapping[str, str], file: Path) -> None:
         )
 
 
-def _notice(
-    servers: Servers, properties: Mapping[str, str], file: Path | None, environment: Mapping[str, str]
-) -> str:
-    """Return a notice if KBROKER_BOOTSTRAP overrides the file's servers or a profile; else an empty string."""
-    named, used = properties.get(BOOTSTRAP), ",".join(str(Address(*each)) for each in servers.addresses)
-    if file is None:
-        with suppress(ClientError):
-            if profile := Profiles(environment).in_effect():
-                return f"{VARIABLE} overrides profile {profile}: connecting to {used}"
-    return (
-        f"{VARIABLE} overrides {file}: connecting to {used}, not {named}" if _differs(named, servers) else ""
-    )
+def _profile_notice(servers: Servers, environment: Mapping[str, str]) -> str:
+    """Return a notice if KBROKER_BOOTSTRAP overrides a profile, or else an empty string."""
+    with suppress(ClientError):
+        if profile := Profiles(environment).in_effect():
+            used = ",".join(str(Address(*each)) for each in servers.addresses)
+            return f"{BOOTSTRAP_VARIABLE} overrides profile {profile}: connecting to {used}"
+    return ""
 
 
 def _overridden(
     servers: Servers, properties: Mapping[str, str], file: Path | None, environment: Mapping[str, str]
 ) -> str:
     """Return text that names KBROKER_BOOTSTRAP, the file, or both, if their bootstrap servers differ from `servers`."""
-    named = {VARIABLE: environment.get(VARIABLE), str(file): properties.get(BOOTSTRAP)}
+    named = {BOOTSTRAP_VARIABLE: environment.get(BOOTSTRAP_VARIABLE), str(file): properties.get(BOOTSTRAP)}
     return " and ".join(source for source, text in named.items() if _differs(text, servers))
 
 

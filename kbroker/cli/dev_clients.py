@@ -45,7 +45,7 @@ def instructions(secrets: Secrets, servers: str) -> list[str]:
         "--command-config",
         secrets.path(PROPERTIES_FILE),
     ]
-    # KBROKER_BOOTSTRAP would override the addresses in the file, so pass them with -b.
+    # KBROKER_BOOTSTRAP may conflict with the addresses in the file, so pass them with -b.
     if os.environ.get("KBROKER_BOOTSTRAP"):
         describe += ["-b", servers]
     return [

@@ -18,8 +18,8 @@ from typing import NamedTuple
 import click
 
 from kbroker.children.spawning import child_command
+from kbroker.cli.login_scope import REGISTRY_FLAG, REGISTRY_LOGIN_VARIABLE, REGISTRY_VARIABLE
 from kbroker.cli.output import printable
-from kbroker.cli.registry_option import FLAG, LOGIN_VARIABLE, VARIABLE
 from kbroker.client.errors import ClientError
 from kbroker.console.site import LOOPBACK, TOKEN_VARIABLE, Site, chosen_token, listen
 from kbroker.schemas import MissingLibrary, require_libraries
@@ -77,7 +77,7 @@ def offer(
         if console and registry:
             arguments += ["--registry-fd", str(registry.fileno())]
             # Override any registry login in the user's environment, because it is meant for another registry.
-            variables[LOGIN_VARIABLE] = "SASL_INHERIT" if login_file else ""
+            variables[REGISTRY_LOGIN_VARIABLE] = "SASL_INHERIT" if login_file else ""
         elif registry and login_file:
             arguments.append("--require-login")
         stack.callback(_OnDemand(arguments, listeners, variables, selector).stop)
@@ -117,12 +117,14 @@ class Applying:
     ) -> None:
         self._paths, self._selector = paths, selector
         self._on_success, self._on_failure = on_success, on_failure
-        registry = [f"{FLAG}={registry_url}"] if registry_url else []
+        registry = [f"{REGISTRY_FLAG}={registry_url}"] if registry_url else []
         connection = _connection(servers, login_file)
         # Clear the variables that could select another cluster or registry. Keep KBROKER_PASSWORD, because a
         # `password_env` in the file may refer to it. That variable does not affect the login to this cluster, because
         # `login_file` takes precedence.
-        cleared = dict.fromkeys((VARIABLE, LOGIN_VARIABLE, "KBROKER_BOOTSTRAP", "KBROKER_PROFILE"), "")
+        cleared = dict.fromkeys(
+            (REGISTRY_VARIABLE, REGISTRY_LOGIN_VARIABLE, "KBROKER_BOOTSTRAP", "KBROKER_PROFILE"), ""
+        )
         self._process = subprocess.Popen(
             child_command(
                 ["apply", "--dev", "--yes", "--allow-outside-schemas", *connection, *registry, "--", *paths]

@@ -69,7 +69,8 @@ FIXES = {
     Cause.REGISTRY_LOGIN_REFUSED: (
         "set USER:PASSWORD in $KBROKER_SCHEMA_REGISTRY_LOGIN, or as basic.auth.user.info in a --command-config "
         "file. To send the SASL username and password, which kbroker's registry accepts, set "
-        "KBROKER_SCHEMA_REGISTRY_LOGIN=SASL_INHERIT"
+        "KBROKER_SCHEMA_REGISTRY_LOGIN=SASL_INHERIT. That variable is ignored if $KBROKER_SCHEMA_REGISTRY "
+        "specifies another registry"
     ),
     Cause.SUBJECT_MISSING: "to list the subjects, run `{}`",
     Cause.SUBJECT_VERSION_MISSING: "to list its versions, run `{}`",

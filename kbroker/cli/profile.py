@@ -87,8 +87,8 @@ def create(
       kbroker profile create prod --command-config prod.properties --read-only
     """
     from kbroker.cli.client_settings import load_properties
+    from kbroker.cli.login_scope import registry_login_variable
     from kbroker.cli.profile_text import with_flags
-    from kbroker.cli.registry_option import LOGIN_VARIABLE
 
     store = Profiles()
     if os.path.lexists(store.file_of(name)) and not replace:
@@ -96,7 +96,7 @@ def create(
     options = with_flags(load_properties(flags["command_config"]), flags)
     if schema_registry is not None:
         options[REGISTRY_URL] = schema_registry
-        if login := os.environ.get(LOGIN_VARIABLE):
+        if login := registry_login_variable(schema_registry, os.environ):
             is_source = login.strip().upper() == "SASL_INHERIT"
             options["basic.auth.credentials.source" if is_source else "basic.auth.user.info"] = login
     if read_only:

@@ -111,15 +111,12 @@ def test_sigterm_at_the_question_ends_it_at_once(process, broker, topic):
     assert topic in broker.topics()
 
 
-def test_a_question_names_its_cluster_and_an_override_before_the_answer(
-    process, broker, topic, nobody, tmp_path
-):
+def test_a_question_names_its_cluster_before_the_answer(process, broker, topic, nobody, tmp_path):
     file, servers = tmp_path / "staging.properties", broker.bootstrap_servers
-    file.write_text(f"bootstrap.servers={nobody}\n")
+    file.write_text(f"bootstrap.servers={nobody},{servers}\n")
 
     with asked(process, "topic", "delete", topic, "--command-config", file) as (_, _, screen):
         assert [
-            f"KBROKER_BOOTSTRAP overrides {file}: connecting to {servers}, not {nobody}",
             f"cluster {servers} (from KBROKER_BOOTSTRAP): delete {topic} and all records in it? [y/N]: ",
         ] == screen.splitlines()
 

@@ -191,18 +191,6 @@ def test_a_protocol_before_the_address_means_tls():
         made(bootstrap="SASL_SSL://there:1")
 
 
-def test_a_variable_that_overrides_the_files_cluster_is_reported(of_file):
-    text = "bootstrap.servers=there:1"
-
-    notice = of_file(text, bootstrap="here:2", by_variable=True).notice
-
-    assert notice.startswith("KBROKER_BOOTSTRAP overrides ")
-    assert notice.endswith("client.properties: connecting to here:2, not there:1")
-    assert "" == of_file(text, bootstrap="PLAINTEXT://there:1", by_variable=True).notice
-    assert "" == of_file("client.id=me", bootstrap="here:2", by_variable=True).notice
-    assert "" == of_file(text, bootstrap="here:2").notice
-
-
 @pytest.fixture
 def files(tmp_path):
     authority = trustme.CA()

@@ -120,14 +120,13 @@ def jaas_file(tmp_path, monkeypatch):
     return path
 
 
-def test_the_jaas_file_logs_in_where_the_properties_name_no_user(cli, broker, file_with, jaas_file):
+def test_the_jaas_file_logs_in_where_the_properties_name_no_user(cli, file_with, jaas_file):
     jaas_file.write_text(
         f'KafkaClient {{\n  {MODULE} required\n  username="ann"\n  password="${{app.password}}";\n}};\n'
     )
     file = file_with("")
 
     assert "secured" in cli("topic", "list", "--command-config", file).out
-    assert "secured" in cli("mirror", "status", "--from", file, "-b", broker.bootstrap_servers).out
     assert 0 == kafka_tools.main(["kafka-topics", "--command-config", str(file), "--list"])
 
 

@@ -193,16 +193,3 @@ def test_a_name_that_begins_with_a_dash_is_accepted_after_a_double_dash(cli):
 )
 def test_a_config_in_capitals_is_named_in_small_letters(cli, topic, line):
     assert "retention.ms" in cli(*line.format(topic).split(), code=1).err
-
-
-def test_a_variable_that_overrides_the_file_is_reported_once(cli, tmp_path, broker, topic):
-    file = tmp_path / "client.properties"
-    file.write_text("bootstrap.servers=localhost:1\n")
-
-    done = cli("topic", "list", "--command-config", file)
-
-    assert topic in done.out
-    assert (
-        f"KBROKER_BOOTSTRAP overrides {file}: connecting to {broker.bootstrap_servers}, not localhost:1\n"
-        == done.err
-    )

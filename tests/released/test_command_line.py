@@ -204,13 +204,14 @@ def test_completion_is_printed_for(shell):
 # -- which cluster
 
 
-def test_a_cluster_is_named_by_option_variable_or_file_in_this_order(broker, unused_address, tmp_path):
+def test_the_option_overrides_the_variable_and_the_file_which_must_agree(broker, unused_address, tmp_path):
     file = tmp_path / "client.properties"
     file.write_text(f"bootstrap.servers={broker.address}\n")
     Commands()(f"topic list --command-config {file}")
 
     file.write_text(f"bootstrap.servers={unused_address}\n")
-    Commands(broker.address)(f"topic list --command-config {file}")
+    Commands(broker.address)(f"topic list --command-config {file}", status=1)
+    Commands(broker.address)(f"topic list --command-config {file} -b {broker.address}")
     Commands(unused_address)(f"topic list -b {broker.address}")
     Commands(unused_address)(f"topic list --bootstrap-server {broker.address},{unused_address}")
 

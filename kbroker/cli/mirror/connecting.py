@@ -1,6 +1,7 @@
 """Connects `kbroker mirror` to the source and target clusters.
 
-The source is configured by --from. The connection flags and their KBROKER_* variables apply only to the target.
+The source is configured by --from. The connection flags, their KBROKER_* variables and the JAAS file apply only to the
+target.
 """
 
 from __future__ import annotations
@@ -154,7 +155,7 @@ def _settings_of(origin: str) -> ClientSettings:
             raise ClientError(f"--from: {error}") from None
     elif origin in store.names():
         settings = reach_by_profile(
-            Choice(origin, store.file_of(origin), is_typed=True), takes_password_variables=False
+            Choice(origin, store.file_of(origin), is_typed=True), is_mirror_source=True
         )
         return replace(settings, client_id=CLIENT_ID) if settings.client_id == CLI_CLIENT_ID else settings
     else:
@@ -168,5 +169,5 @@ def _settings_of(origin: str) -> ClientSettings:
         ca=None,
         cert=None,
         key=None,
-        takes_password_variables=False,
+        is_mirror_source=True,
     )

@@ -75,11 +75,8 @@ def registry_settings(
         url, by = options.get(URL), URL
     if url is None:
         return None
-    # A password may contain a comma. So if the URL has a login, split only at commas that precede a scheme.
-    pieces = re.split(r",(?=\s*https?://)" if "@" in url else ",", url, flags=re.IGNORECASE)
-    may_be_secret = any(mark in url for mark in "@?=")
-    parsed = [_endpoint_of(each.strip(), by, may_be_secret=may_be_secret) for each in pieces]
-    endpoints = tuple(endpoint for endpoint, _ in parsed)
+    logins = endpoints_of(url, by)
+    endpoints = tuple(logins)
 
     def option(name: str) -> str:
         return options.get(PREFIX + name, options.get(name, "")).strip()
@@ -89,11 +86,19 @@ def registry_settings(
         inherits = settings.sasl is not None and settings.sasl.tokens is not None
     if not re.fullmatch(r"[!-~]*", option(TOKEN)):
         raise ClientError(f"{TOKEN} contains a space or a non-ASCII character. Specify only the token")
-    login = next((login for _, login in parsed if login), None)
+    login = next(filter(None, logins.values()), None)
     inherits = inherits and login is None
     login = login or (None if inherits else _login_of(user_info or option(USER_INFO)))
     tls = _context(settings) if any(each.is_https for each in endpoints) else None
     return RegistrySettings(endpoints, login, option(TOKEN), inherits, tls, settings.changes)
+
+
+def endpoints_of(url: str, by: str) -> dict[Endpoint, Login | None]:
+    """Parse a list of addresses, and return each with the login that it contains. Raises ClientError if one is invalid."""
+    # A password may contain a comma. So if the URL has a login, split only at commas that precede a scheme.
+    pieces = re.split(r",(?=\s*https?://)" if "@" in url else ",", url, flags=re.IGNORECASE)
+    may_be_secret = any(mark in url for mark in "@?=")
+    return dict(_endpoint_of(each.strip(), by, may_be_secret=may_be_secret) for each in pieces)
 
 
 def _endpoint_of(text: str, by: str, *, may_be_secret: bool) -> tuple[Endpoint, Login | None]:
