@@ -70,6 +70,25 @@ def test_an_eager_member_keeps_its_partitions_through_an_upgrade_until_it_joins_
     assert ([0, 1, 2], [3, 4, 5], E.NONE) == (old.partitions, new.partitions, old.beat())
 
 
+def test_a_member_syncs_with_the_selected_protocol_after_an_upgrade_although_it_prefers_another(house):
+    metadata = m.write(m.ConsumerProtocolSubscription(topics=["t"]), 1)
+    sticky, ranged = Protocol("cooperative-sticky", metadata), Protocol("range", metadata)
+    leader = Classic(house, protocols=(sticky,)).rejoin(assignment(ALL))
+    joining = Classic(house, protocols=(ranged, sticky)).join()
+    leader.rejoin(assignment([0, 1, 2]))
+    [joined], answers = joining, []
+    assert "cooperative-sticky" == joined.protocol_name
+
+    Consumer(house, "new").join()
+    sync = Sync(
+        answers.append, joined.generation, joined.member_id, None, "consumer", joined.protocol_name, ()
+    )
+    house.groups.handle("g", sync)
+    house.settle()
+
+    assert ("consumer", E.REBALANCE_IN_PROGRESS) == (kind_of(house), answers[0].error)
+
+
 def test_a_cooperative_member_joins_twice_to_give_up_partitions(house):
     old = Classic(house, cooperative=True).rejoin(assignment(ALL))
     new = Consumer(house, "new").join()

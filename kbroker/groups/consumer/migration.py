@@ -26,6 +26,7 @@ from kbroker.groups.events import (
     Log,
     MemberRecord,
     Now,
+    Protocol,
     Save,
 )
 from kbroker.groups.held import held_from
@@ -94,14 +95,17 @@ def _stored(classic: ClassicGroup, env: GroupEnvironment) -> StoredGroup:
     assigned = {each.member_id: classic_formats.read_assignment(each.assignment, env.topics) for each in old}
     taken = _places(assigned.values())
     for each in old:
-        subscription = classic_formats.read_subscription(each.protocols[0].metadata, env.topics)
+        # A classic member of a consumer group uses its first protocol. This member has been told the one that the classic
+        # group selected, and names it in a SyncGroup that may still be on its way (KAFKA-21719).
+        protocols = tuple(sorted(each.protocols, key=lambda offered: offered.name != classic.protocol_name))
+        subscription = classic_formats.read_subscription(protocols[0].metadata, env.topics)
         # A cooperative member may still be revoking partitions that are no longer in its assignment, so it holds them
         # too.
         held = dict(assigned[each.member_id])
         for topic_id, partition in _places([subscription.owned]) - taken:
             held[topic_id] = held.get(topic_id, frozenset()) | {partition}
         current = Current(epoch, epoch, assigned=held_from(held, epoch))
-        found[each.member_id] = Member(each.member_id, _profile(each, subscription), current)
+        found[each.member_id] = Member(each.member_id, _profile(each, subscription, protocols), current)
         targets[each.member_id] = held
     is_stable = classic.state is ClassicState.STABLE
     stored = StoredGroup(epoch, _hash_if_assigned(found.values(), targets, env.topics) if is_stable else 0)
@@ -127,7 +131,9 @@ def _places(assignments: Iterable[Assignment]) -> set[tuple[bytes, int]]:
     return {(topic_id, at) for each in assignments for topic_id, some in each.items() for at in some}
 
 
-def _profile(member: members.Member, subscription: classic_formats.Subscription) -> Profile:
+def _profile(
+    member: members.Member, subscription: classic_formats.Subscription, protocols: tuple[Protocol, ...]
+) -> Profile:
     return Profile(
         instance_id=member.instance_id,
         rack_id=subscription.rack_id,
@@ -135,7 +141,7 @@ def _profile(member: members.Member, subscription: classic_formats.Subscription)
         client_host=member.client_host,
         topics=subscription.topics,
         rebalance_timeout_ms=member.rebalance_timeout_ms,
-        classic=ClassicProfile(member.session_timeout_ms, member.protocols),
+        classic=ClassicProfile(member.session_timeout_ms, protocols),
     )
 
 
