@@ -1,4 +1,4 @@
-"""A group's committed offsets in a compact form, and Kafka's rules for their expiration.
+"""A group's committed offsets in a compact form, and the rules for their expiration.
 
 A broker may hold millions of offsets, so each uses only about 100 bytes. The values that most offsets share (empty
 metadata, no explicit expiration time, the topic's id) are not stored with each offset.
@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from operator import attrgetter
 from struct import Struct
 from typing import Protocol
 
 from kbroker.groups.events import Offset
+from kbroker.groups.kinds import CLASSIC
 from kbroker.protocol.wire import ZERO_UUID
 
 PartitionKey = tuple[str, int]  # topic, partition
@@ -88,6 +90,18 @@ class CommittedOffsets:
         kept = None if found is None else found.partitions.get(partition)
         return None if found is None or kept is None else found.offset(kept)
 
+    def count(self, topic: str) -> int:
+        """Return the number of a topic's partitions that have an offset."""
+        found = self._topics.get(topic)
+        return 0 if found is None else len(found.partitions)
+
+    def newest(self, topic: str) -> Offset | None:
+        """Return the most recently committed offset of a topic, or None if it has none."""
+        found = self._topics.get(topic)
+        if found is None:
+            return None
+        return max([found.offset(kept) for kept in found.partitions.values()], key=attrgetter("commit_ms"))
+
     def copy(self) -> CommittedOffsets:
         """Return a copy that later commits do not change."""
         copied = CommittedOffsets()
@@ -146,6 +160,9 @@ class GroupInUse(Protocol):
     """The properties of a group that determine when its offsets expire: its state and its subscribed topics."""
 
     @property
+    def kind(self) -> str: ...  # the group's type in ListGroups, which is also its key in `kinds.KINDS`
+
+    @property
     def state(self) -> str: ...
 
     @property
@@ -164,11 +181,15 @@ SUBSCRIBING = ("consumer", "streams")
 def expired(
     offsets: CommittedOffsets, group: GroupInUse, now_ms: int, retention_ms: int
 ) -> list[PartitionKey]:
-    """Return the partitions whose offsets expire now, by Kafka's rules.
+    """Return the partitions whose offsets expire now.
 
     In an empty group, offsets age from the time when the last member left. In a stable group of consumers, only the
     offsets of unsubscribed topics age, from their commit. No offsets expire during a rebalance. In a group that never
     had members, offsets age from their commit.
+
+    These are Kafka's rules, except that Kafka ages the offsets of an empty consumer or streams group only from their
+    commit. In such a group, an offset therefore ages from its commit if that is later, so it never expires sooner than in
+    Kafka.
     """
     subscribed: frozenset[str] = frozenset()
     # The wall-clock time from which the age of all offsets is measured, or -1 to measure from each offset's commit.
@@ -176,6 +197,8 @@ def expired(
     if group.protocol_type:
         if group.state == "Empty":
             since = group.state_timestamp_ms
+            if group.kind != CLASSIC and since <= now_ms - retention_ms:
+                since = -1
         elif group.state == "Stable" and group.protocol_type in SUBSCRIBING:
             known = group.subscribed()
             if known is None:

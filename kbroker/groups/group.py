@@ -19,10 +19,6 @@ class Group(GroupInUse, Protocol):
     """A group as a pure state machine, which receives events and the current time, and returns effects."""
 
     @property
-    def kind(self) -> str:
-        """The group's type in ListGroups, which is also its key in `kinds.KINDS`."""
-
-    @property
     def group_id(self) -> str: ...
 
     @property

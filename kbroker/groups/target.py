@@ -87,6 +87,7 @@ class Target(Generic[A]):
         "_topics",
         "assigned_ms",
         "assignments",
+        "emptied_ms",
         "epoch",
         "group_epoch",
         "metadata_hash",
@@ -106,6 +107,9 @@ class Target(Generic[A]):
         self.epoch = stored.epoch
         # The wall-clock time of the last assignment or `postpone` call, or 0 if there was none.
         self.assigned_ms = stored.assigned_ms
+        # The wall-clock time at which the group became empty, if it has no members. It is stored as the time of the empty
+        # target assignment. Kafka and versions before 0.25 stored the time of the last assignment there, which is earlier.
+        self.emptied_ms = stored.assigned_ms
         self.assignments = stored.assignments  # the target assignment of each member id
         self._group_id = group_id
         self._records = records
@@ -147,7 +151,7 @@ class Target(Generic[A]):
         before, self.metadata_hash = self.metadata_hash, self._topics.hash_of(self._subscribers)
         return before != self.metadata_hash
 
-    def advance(self, *, changed: bool, is_empty: bool) -> bool:
+    def advance(self, now_ms: int, *, changed: bool, is_empty: bool) -> bool:
         """Bump the group epoch if the members have `changed` or the subscribed topics have.
 
         Return whether it was bumped.
@@ -157,8 +161,8 @@ class Target(Generic[A]):
         # An empty group needs no computation, so advance its assignment epoch immediately (KAFKA-20442).
         if changed and is_empty:
             self.abandon()
-            self.epoch = self.group_epoch
-            self._changes.save(self._records.epoch(self._group_id, self.epoch, self.assigned_ms))
+            self.epoch, self.emptied_ms = self.group_epoch, now_ms
+            self._changes.save(self._records.epoch(self._group_id, self.epoch, now_ms))
         return changed
 
     # -- The target assignments of individual members

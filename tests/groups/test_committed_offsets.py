@@ -78,9 +78,13 @@ def test_an_offset_without_metadata_takes_less_than_64_bytes():
     assert sys.getsizeof(offsets._topics["t"].partitions[0]) < 64
 
 
-def group(state="Empty", protocol_type="", since=-1, subscribed=None):
+def group(state="Empty", protocol_type="", since=-1, subscribed=None, kind="classic"):
     return SimpleNamespace(
-        state=state, protocol_type=protocol_type, state_timestamp_ms=since, subscribed=lambda: subscribed
+        kind=kind,
+        state=state,
+        protocol_type=protocol_type,
+        state_timestamp_ms=since,
+        subscribed=lambda: subscribed,
     )
 
 
@@ -97,6 +101,10 @@ OLD, YOUNG = NOW_MS - RETENTION_MS, NOW_MS - RETENTION_MS + 1
         (offset(at=0), group(protocol_type="consumer", since=OLD), True),
         (offset(at=0), group(protocol_type="consumer", since=YOUNG), False),
         (offset(at=0), group(protocol_type="connect", since=OLD), True),
+        # consumer and streams groups: also since the commit
+        (offset(at=0), group(protocol_type="consumer", since=OLD, kind="consumer"), True),
+        (offset(at=0), group(protocol_type="streams", since=YOUNG, kind="streams"), False),
+        (offset(at=YOUNG), group(protocol_type="consumer", since=OLD, kind="consumer"), False),
         # an old record does not say since when
         (offset(at=OLD), group(protocol_type="consumer"), True),
         (offset(at=YOUNG), group(protocol_type="consumer"), False),

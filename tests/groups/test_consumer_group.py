@@ -401,7 +401,7 @@ def test_offsets_of_subscribed_topics_stay_and_an_empty_group_expires_with_its_o
     assert (E.GROUP_SUBSCRIBED_TO_TOPIC,) == house.forget("g", ("t", 0))[0].partitions
 
     a.beat(epoch=-1)
-    wait(house, 11_000)
+    wait(house, 71_000)
 
     assert (E.NONE, []) == house.again().listed()
 

@@ -211,20 +211,6 @@ def test_offsets_of_the_topologys_inputs_do_not_expire_while_the_group_is_stable
     assert {("t", 0): 7} == house.committed("g")
 
 
-def test_the_offsets_of_an_empty_group_expire_by_the_age_of_their_commit():
-    house = streams_house()
-    [a] = joined(house, "a")
-    offsets = {("t", 0): house.offset(7, commit_ms=0), ("t", 1): house.offset(8)}
-    house.commit("g", offsets, generation=a.epoch, member="a")
-    [hosted] = house.groups.hosted_groups()
-    a.beat(epoch=-1)
-
-    hosted.shard.expire(hosted, 1000)
-    house.settle()
-
-    assert {("t", 1): 8} == house.committed("g")
-
-
 def test_a_group_whose_members_have_left_sets_no_further_alarm():
     house = streams_house()
     [a] = joined(house, "a")

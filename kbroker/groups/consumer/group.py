@@ -55,7 +55,6 @@ class ConsumerGroup:
     kind = CONSUMER
     protocol_type = CONSUMER_PROTOCOL_TYPE
     expires = True
-    state_timestamp_ms = -1  # unset, so that offsets expire based on their commit time, as in Kafka
 
     def __init__(self, state: GroupState) -> None:
         self.group_id = state.group_id
@@ -66,6 +65,11 @@ class ConsumerGroup:
     def alarm_at(self) -> float:
         """The earliest monotonic time at which a session or a rebalance timeout may expire."""
         return self._state.members.alarm_at
+
+    @property
+    def state_timestamp_ms(self) -> int:
+        """The wall-clock time at which the group became empty, if it has no members."""
+        return self._state.target.emptied_ms
 
     # -- Event handling
 
@@ -85,7 +89,7 @@ class ConsumerGroup:
             downgrade = migration.downgrade(state, successor, now)
         if downgrade is None:
             if answer is None or not answer.error:
-                state.advance_epoch()
+                state.advance_epoch(now)
             was, self.state = self.state, state.members.state
             state.members.log_state(was, self.state)
         effects = state.changes.take()
@@ -116,7 +120,7 @@ class ConsumerGroup:
                 case Planned():
                     state.take_target(cast("Planned[Assignment]", event), now)
                 case Matched():
-                    state.take_matches(event)
+                    state.take_matches(event, now)
                 case Recall():
                     state.members.recall()
         except KafkaError as error:

@@ -125,12 +125,12 @@ class GroupState:
         if not self.members.by_id:
             self._matching.clear()
 
-    def _refuse(self, members: list[Member], reason: str) -> None:
+    def _refuse(self, members: list[Member], reason: str, now: Now) -> None:
         """Remove members that exceed a size limit. Each gets `reason` as the error for its next request."""
         for member in members:
             self.remove(member, reason)
             self.refusals.add(member.id, reason)
-        self.advance_epoch()
+        self.advance_epoch(now)
 
     def _with_shared_topics(self, profile: Profile) -> Profile:
         return profile._replace(topics=self.env.topics.shared(profile.topics))
@@ -160,9 +160,9 @@ class GroupState:
 
         self._matching.add(pattern)
         if (matched := self.changes.begin(work(self.env.topics.names()))) is not None:
-            self.take_matches(matched)
+            self.take_matches(matched, now)
 
-    def take_matches(self, matched: Matched) -> None:
+    def take_matches(self, matched: Matched, now: Now) -> None:
         """Subscribe a pattern's members to the matched topics, or remove those members if there are too many matches."""
         self._matching.discard(matched.pattern)
         pattern, matches = matched
@@ -172,7 +172,7 @@ class GroupState:
         record = records.pattern(self.group_id, pattern, matches)
         if reason := self._why_too_many(matched, record):
             self._refuse(
-                [each for each in self.members.by_id.values() if each.profile.pattern == pattern], reason
+                [each for each in self.members.by_id.values() if each.profile.pattern == pattern], reason, now
             )
         elif self._subscriptions.set_matches(pattern, matches):
             self.changes.save(record)
@@ -195,16 +195,16 @@ class GroupState:
 
     # -- Group epochs and target assignments
 
-    def advance_epoch(self) -> None:
+    def advance_epoch(self, now: Now) -> None:
         """Raise the group epoch if members, subscriptions or subscribed topics have changed."""
         target = self.target
-        if target.advance(changed=bool(self.members.new_cause), is_empty=not self.members.by_id):
+        if target.advance(now.wall_ms, changed=bool(self.members.new_cause), is_empty=not self.members.by_id):
             self.members.epoch_rose("subscribed topics have changed")
             self.changes.save(records.group_epoch(self.group_id, target.group_epoch, target.metadata_hash))
 
     def update_target(self, now: Now) -> None:
         """Bump the group epoch if needed, and compute a new target assignment once the assignment interval has passed."""
-        self.advance_epoch()
+        self.advance_epoch(now)
         if not self.target.is_outdated:
             return
         plan = self.target.plan(
@@ -228,7 +228,7 @@ class GroupState:
         members = self.members.by_id
         if refused := [members[id] for id in planned.too_large if id in members]:
             why = f"The member's partition assignment would exceed {self.env.batch_bytes()} bytes"
-            return self._refuse(refused, f"{why}. Subscribe to fewer topics, or {RAISE_LIMIT}.")
+            return self._refuse(refused, f"{why}. Subscribe to fewer topics, or {RAISE_LIMIT}.", now)
         self.target.install(planned, members, now.wall_ms)
 
     def reconcile(self, member: Member, owned: Partitions | None, now: Now) -> Member:

@@ -217,7 +217,8 @@ class ShareGroup:
     # -- Computing the target assignment
 
     def _advance(self, *, changed: bool) -> None:
-        if self._target.advance(changed=changed, is_empty=self.is_empty):
+        # A share group never expires, so it does not store when it became empty.
+        if self._target.advance(self._target.assigned_ms, changed=changed, is_empty=self.is_empty):
             self._changes.save(records.group_epoch(self.group_id, self._target))
 
     def _plan(self, now: Now, interval_ms: int) -> None:

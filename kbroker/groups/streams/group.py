@@ -47,7 +47,6 @@ class StreamsGroup:
     kind = STREAMS
     protocol_type = STREAMS
     expires = True
-    state_timestamp_ms = -1  # unset, so that offsets expire based on their commit time, as in Kafka
 
     def __init__(self, state: GroupState) -> None:
         self.group_id = state.group_id
@@ -59,6 +58,11 @@ class StreamsGroup:
     def alarm_at(self) -> float:
         """The earliest monotonic time at which a session, a rebalance timeout or an assignment delay may expire."""
         return min(self._state.members.alarm_at, self._state.planning.alarm_at)
+
+    @property
+    def state_timestamp_ms(self) -> int:
+        """The wall-clock time at which the group became empty, if it has no members."""
+        return self._state.planning.target.emptied_ms
 
     # -- Event handling
 

@@ -79,7 +79,7 @@ class Planning:
             self.layout = layout_of(self.topology, self._env.topics, self._env.batch_bytes())
         standbys = self._env.config_of(self._group_id).streams_num_standby_replicas
         terms = records.Terms(-1 if self.layout.problem else self.topology.epoch, standbys)
-        if not self.target.advance(changed=changed or terms != self._terms, is_empty=is_empty):
+        if not self.target.advance(now.wall_ms, changed=changed or terms != self._terms, is_empty=is_empty):
             return False
         self._terms, self.changed_at = terms, now.monotonic
         self._changes.save(records.group_epoch(self._group_id, self.target, terms))
