@@ -230,11 +230,11 @@ async def change(
     setting: Mapping[str, str],
     unset: Sequence[str],
     *,
-    adds_partitions: bool = False,
+    adds_partitions: int = 0,
 ) -> None:
     """Print the warnings for a config change, ask for any confirmation, and then set and unset the configs.
 
-    With `adds_partitions`, the warnings and prompts also cover the partitions that the caller adds afterwards.
+    The warnings and prompts also cover the `adds_partitions` partitions that the caller adds afterwards.
     """
     from kbroker.client import admin
     from kbroker.client.consequences import ProposedChange, consequences_of

@@ -416,10 +416,10 @@ async def alter(
     refuse_set_and_unset(configs, unset)
     async with session.cluster() as cluster:
         present = 0 if every else len((await cluster.topic(topic)).partitions)
-        grows = partitions is not None and partitions > present
-        if configs or unset or grows:
+        added = 0 if partitions is None else max(partitions - present, 0)
+        if configs or unset or added:
             await must_be_known(cluster, admin.TOPIC, topic, unset)
-            await change(session, cluster, admin.TOPIC, topic, configs, unset, adds_partitions=grows)
+            await change(session, cluster, admin.TOPIC, topic, configs, unset, adds_partitions=added)
         if partitions is not None:
             await admin.add_partitions(cluster, topic, partitions)
         words = "altered all topics" if every else f"altered {topic}"

@@ -52,7 +52,7 @@ class ProposedChange:
     kind: int
     name: str
     values: Values = field(default_factory=dict)
-    adds_partitions: bool = False
+    adds_partitions: int = 0  # the number of new partitions
     before: Mapping[str, str] | None = None
 
 
@@ -117,6 +117,12 @@ async def consequences_of(
         found.warnings.extend(_topic_warnings(change, before or {}, commands))
         if TAKES_DEAD_LETTERS in change.values:
             accepting[change.name] = takes_dead_letters(change.values)
+    if added := {each.name: each.adds_partitions for each in topics if each.adds_partitions}:
+        # Imported lazily, because the module loads the group protocols, which few changes need.
+        from kbroker.client.added_partitions import skipping_warnings
+
+        lookup = skipping_warnings(cluster, added)
+        found.warnings.extend(await _look_up(cluster, lookup, cluster.short_wait_seconds) or ())
 
     seconds = None if waits_for_groups else GROUP_LOOKUP_SECONDS
     for change in changes:

@@ -226,6 +226,7 @@ class Change:
         "intents_changed",
         "level_changed",
         "may_have_new_leaders",
+        "partitions_added",
         "partitions_changed",
         "quotas_changed",
         "shards_changed",
@@ -240,6 +241,8 @@ class Change:
         # The partitions that were added to existing topics, and those whose leader, leader epoch, replicas or ISR may
         # have changed.
         self.partitions_changed: list[tuple[Topic, int]] = []
+        # The partitions that a CreatePartitions command added. A snapshot lists none, because their age is unknown.
+        self.partitions_added: list[tuple[Topic, range]] = []
         self.may_have_new_leaders = False  # whether a leader in `partitions_changed` may have changed
         self.brokers_changed: list[BrokerId] = []
         # The brokers whose leaderships a MoveLeaders command moved away.

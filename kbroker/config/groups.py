@@ -38,6 +38,10 @@ _BY_DURATION = "by_duration:"
 # partition's start offset, so this limit equals the longest allowed lock duration.
 RETRY_BACKOFF_MS_MAX = 3_600_000
 
+# When partitions are added, one partition of `__consumer_offsets` stores this many new offsets for groups without members.
+# Thousands of those groups may be abandoned, and each offset uses about 100 bytes of memory.
+STOPPED_OFFSETS_MAX = 5000
+
 
 def check_offset_reset(value: str) -> str | None:
     """Return why a value of `share.auto.offset.reset` is invalid, or None if it is valid."""
@@ -249,3 +253,8 @@ def bounds_of(name: str) -> tuple[str, str]:
     if name == "share.partition.max.record.locks":
         return "group.share.min.partition.max.record.locks", "group.share.max.partition.max.record.locks"
     return f"group.{kind}.min.{rest}", f"group.{kind}.max.{rest}"
+
+
+def stopped_groups_max(added_partitions: int) -> int:
+    """Return how many groups without members, per partition of `__consumer_offsets`, get offsets in added partitions."""
+    return max(STOPPED_OFFSETS_MAX // added_partitions, 1)

@@ -21,6 +21,8 @@ MIRROR_SOURCE = "kbroker.mirror.source"
 # mirror interprets this config.
 MIRROR_GROUPS = "kbroker.mirror.groups"
 MIRROR_MARKS = (MIRROR_SOURCE, MIRROR_GROUPS)
+# The group in which a mirror stores its progress. The names of the mirror's other groups begin with this name and a dot.
+MIRROR_OWN_GROUP = "kbroker-mirror"
 # The configs that only restores and mirrors set, and that no copy of a topic inherits.
 MARKS = (RESTORE_SOURCE, *MIRROR_MARKS)
 # Prefixes of the topic configs that a mirror does not copy, because they depend on a cluster's brokers and disks.
@@ -193,3 +195,8 @@ def after_cluster_restore(configs: Mapping[str, str]) -> dict[str, str]:
     if mark is not None and mark.state is TopicState.FOLLOWING:
         kept[MIRROR_SOURCE] = str(mark.advanced(TopicState.STOPPED, "the copy was restored from a backup"))
     return kept
+
+
+def is_mirror_group(group: str) -> bool:
+    """Return whether a group is one in which a mirror stores its own state."""
+    return group == MIRROR_OWN_GROUP or group.startswith(f"{MIRROR_OWN_GROUP}.")

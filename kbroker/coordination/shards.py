@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 from kbroker.cluster.state import Change, ClusterState, PartitionState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER, BrokerId
+from kbroker.protocol.java_hash import java_hash
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 
@@ -197,25 +198,8 @@ def hashing_items(key: str) -> int:
 
 
 def spread(key: str) -> int:
-    """Return the hash that picks a key's partition: the absolute value of Java's String.hashCode, over UTF-16 units.
-
-    Return 0 for Integer.MIN_VALUE, which has no absolute value in Java.
-    """
-    return _remembered(key) if len(key) <= REMEMBERED_CHARACTERS_MAX else _spread(key)
+    """Return the hash that picks a key's partition."""
+    return _remembered(key) if len(key) <= REMEMBERED_CHARACTERS_MAX else java_hash(key)
 
 
-def _spread(key: str) -> int:
-    value = 0
-    if key.isascii():
-        for unit in key.encode():
-            value = (31 * value + unit) & 0xFFFFFFFF
-    else:
-        data = key.encode("utf-16-be", "surrogatepass")
-        for at in range(0, len(data), 2):
-            value = (31 * value + (data[at] << 8 | data[at + 1])) & 0xFFFFFFFF
-    if value < 1 << 31:
-        return value
-    return (1 << 32) - value if value > 1 << 31 else 0
-
-
-_remembered = lru_cache(maxsize=REMEMBERED_MAX)(_spread)
+_remembered = lru_cache(maxsize=REMEMBERED_MAX)(java_hash)

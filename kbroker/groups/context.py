@@ -33,6 +33,15 @@ class GroupEnvironment(NamedTuple):
     batch_bytes: Callable[[], int]
 
 
+class Addition(NamedTuple):
+    """The partitions that one command added to a topic."""
+
+    topic: str
+    topic_id: bytes
+    partitions: range
+    retry_until: float  # the monotonic time after which no shard begins to write their offsets
+
+
 class GroupContext(NamedTuple):
     """The services and limits that all shards of a broker share."""
 
@@ -52,3 +61,5 @@ class GroupContext(NamedTuple):
     id_of: Callable[[str], bytes | None]
     # Returns whether a topic id belongs to a topic that was deleted in this cluster.
     was_deleted: Callable[[bytes], bool]
+    # Returns the additions that a newly loaded shard must apply, because its former coordinator may not have.
+    recent_additions: Callable[[], list[Addition]]

@@ -24,7 +24,7 @@ from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.feature_gate import OnRequired
 from kbroker.coordination.shards import Shards, spread
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.context import GroupContext, GroupEnvironment
+from kbroker.groups.context import Addition, GroupContext, GroupEnvironment
 from kbroker.groups.kinds import CLASSIC, SHARE
 from kbroker.groups.limits import GroupLimits
 from kbroker.groups.topic_catalog import TopicCatalog
@@ -64,6 +64,10 @@ FETCHED_PER_SLICE = 1000
 
 MINUTE_MS = 60_000
 
+# How long after partitions were added their first offsets are still written. This covers a coordinator's failover. A longer
+# time would rewind more groups that started after the addition.
+ADDITION_SECONDS = 120.0
+
 
 class GroupCoordinator:
     """Coordinates all groups whose partition of `__consumer_offsets` this broker leads."""
@@ -86,6 +90,8 @@ class GroupCoordinator:
         self._state = state
         self._clock = clock
         self._random = random
+        self._leased = leased
+        self._additions: list[Addition] = []
         self.shards = Shards(
             GROUPS_TOPIC,
             self._new_shard,
@@ -124,6 +130,7 @@ class GroupCoordinator:
             codec=settings.offsets_topic_compression_codec,
             id_of=self._id_of,
             was_deleted=lambda topic_id: UUID(bytes=topic_id) in state.deleted,
+            recent_additions=self._recent_additions,
         )
 
     def _new_shard(self, partition: Partition) -> GroupShard:
@@ -168,13 +175,32 @@ class GroupCoordinator:
         self._context.alarms.stop()
 
     def apply(self, change: Change) -> None:
-        """Remove offsets and load groups after a metadata change. `Replicas` must have applied the change first."""
+        """Update offsets and load groups after a metadata change. `Replicas` must have applied the change first."""
         self.env.topics.apply(change)
         if change.configs_changed:
             self._configs.clear()
         if change.topics_deleted:
             self.topics_deleted(frozenset(topic.name for topic in change.topics_deleted))
+        if change.partitions_added:
+            self._partitions_added(change)
         self.shards.load_led(change)
+
+    def _partitions_added(self, change: Change) -> None:
+        """Start the groups that read a topic at offset 0 in its new partitions. See `AddedPartitions`.
+
+        A broker without a lease may be catching up on an old addition, so it must not apply that addition to shards that
+        it loads later, whose groups may have started since. The shards that it already serves have no such groups.
+        """
+        until = self._clock.monotonic() + ADDITION_SECONDS
+        added = [Addition(topic.name, topic.wire_id, new, until) for topic, new in change.partitions_added]
+        if self._leased():
+            self._additions = self._recent_additions() + added
+        for shard in self.shards:
+            shard.partitions_added(added)
+
+    def _recent_additions(self) -> list[Addition]:
+        now = self._clock.monotonic()
+        return [each for each in self._additions if now < each.retry_until]
 
     def topics_deleted(self, names: frozenset[str]) -> None:
         """Remove the offsets of deleted topics."""
@@ -257,11 +283,12 @@ class GroupCoordinator:
             offsets = offsets.copy()
         found: dict[tuple[str, int], Offset] = {}
         ids: dict[str, bytes | None] = {}
+        added = hosted.shard.added
         for number, where in enumerate(wanted, 1):
             if number % FETCHED_PER_SLICE == 0:
                 yield FETCHED_PER_SLICE
             offset = offsets.get(*where)
-            if offset is None:
+            if offset is None and (added is None or (offset := added.first_offset(hosted, *where)) is None):
                 continue
             topic = where[0]
             if topic not in ids:

@@ -210,6 +210,20 @@ class GroupOffsets:
             [(key(topic, partition), offset_value(offset)) for topic, partition, offset in offsets], pending
         )
 
+    def commit_where_missing(self, topic: str, partitions: list[int], offset: Offset, to: Any) -> None:
+        """Commit `offset` in those of the partitions that have no committed or pending offset, and pass `to` the result.
+
+        The partitions must fit in one step of a job, so that no member's commit can come between the check and the write.
+        """
+        assert not is_large(len(partitions))
+        committed = self.committed
+        pending = {at for name, at, _ in self._pending_offsets() if name == topic}
+        missing = [at for at in partitions if at not in pending and committed.get(topic, at) is None]
+        if not missing:
+            return reply(to, _COMMITTED)
+        offsets = tuple([(topic, at, offset) for at in missing])
+        self.commit(Commit(to, -1, "", None, offsets), lambda _: ErrorCode.NONE)
+
     def _write(self, records: list[Record], pending: PendingCommit) -> None:
         if pending.permit is None:
             self._log.append(records, pending.ended, pending.committed, divisible=True)

@@ -16,9 +16,10 @@ from kbroker.cooperative import PAUSE, Work, as_long_as, run_now, slices
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.groups.added_partitions import AddedPartitions
 from kbroker.groups.answers import REPLY_ITEMS, refusal, reply
 from kbroker.groups.committed_offsets import SUBSCRIBING, is_of_other_topic
-from kbroker.groups.context import GroupContext
+from kbroker.groups.context import Addition, GroupContext
 from kbroker.groups.events import (
     Become,
     Commit,
@@ -288,6 +289,8 @@ class GroupShard:
         self.epoch = partition.leader_epoch
         self.key_rules = KEY_RULES
         self.context = context
+        # Commits the first offsets of added partitions, and is created for the first addition.
+        self.added: AddedPartitions | None = None
         self._clock = context.clock
         self._loaded = LoadedGroups()
         # The groups that have offsets in each producer id's open transaction.
@@ -338,6 +341,9 @@ class GroupShard:
         # reload.
         self._deleted_while_loading.update(*self._deleting)
         self._deleting = []
+        if self.added is not None:
+            self.added.stop()
+            self.added = None
         for hosted in groups.values():
             hosted.close()
 
@@ -373,7 +379,7 @@ class GroupShard:
             yield 1
 
     def loaded(self) -> None:
-        """Write tombstones for obsolete records and for the offsets of deleted topics, now that the log accepts writes."""
+        """Remove obsolete records, and follow recent changes of topics, now that the log accepts writes."""
         if self._superseded:
             tombstones: list[Record] = [(key, None) for key in self._superseded]
             self._superseded = []
@@ -386,6 +392,7 @@ class GroupShard:
             if not hosted.gone:
                 offsets = hosted.offsets
                 offsets.remove(offsets.partitions(names.__contains__), self._removal_ended)
+        self.partitions_added(self.context.recent_additions())
 
     def failed(self, error: KafkaError) -> None:
         """Drop the partially loaded state. The `StateMachineLog` has logged the error."""
@@ -491,6 +498,16 @@ class GroupShard:
             # If the producer's next transaction is already writing offsets, the group must receive the next marker too.
             if hosted.offsets.is_writing_for(marker.producer_id):
                 self.await_marker(marker.producer_id, hosted)
+
+    # -- Committing the first offsets of added partitions
+
+    def partitions_added(self, additions: list[Addition]) -> None:
+        """Commit offset 0 in new partitions for the groups that read their topics. A loading shard does so in `loaded`."""
+        if additions and self.state_log.is_serving:
+            if self.added is None:
+                self.added = AddedPartitions(self.groups, self.context)
+            for addition in additions:
+                self.added.start(addition)
 
     # -- Removing the offsets of deleted topics
 

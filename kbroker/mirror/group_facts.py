@@ -235,7 +235,10 @@ def _in_copy(at_source: Offset | None, present: Offset | None, extent: Extent, *
     if present is None:
         return Position.OUTDATED
     if at_source is None:
-        return Position.OUTDATED if is_own else Position.FURTHER
+        if is_own:
+            return Position.OUTDATED
+        # Offset 0 skips nothing. The target's coordinator commits it when the mirror adds a partition.
+        return Position.FURTHER if present.offset else Position.EQUAL
     wanted = within(at_source, extent)
     # An offset between `wanted` and the source offset is up to date too, because another mirror may have committed it
     # after more records were copied.

@@ -17,6 +17,7 @@ from kbroker.client import groups, share_offsets
 from kbroker.client.admin import Place
 from kbroker.client.group_kinds import DEAD, SHARE
 from kbroker.client.topic_writer import id_of
+from kbroker.config.topic_state import is_mirror_group
 from kbroker.errors import ErrorCode
 from kbroker.mirror import conditional, offsets, promotion_record, written_offsets
 from kbroker.mirror.conditional import Outdated
@@ -189,7 +190,7 @@ class GroupSync:
         found = (
             _Group(name, theirs.get(name), ours.get(name), PREFIX + name in ours, name in named)
             for name in sorted({*ours, *theirs})
-            if self._selection.has_group(name) and not written_offsets.is_reserved(name)
+            if self._selection.has_group(name) and not is_mirror_group(name)
         )
         return [
             each

@@ -24,8 +24,8 @@ from typing import NamedTuple
 from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.hidden_topics import can_hide_topics
-from kbroker.config.topic_state import TopicState, state_of
-from kbroker.mirror import promotion_record, written_offsets
+from kbroker.config.topic_state import TopicState, is_mirror_group, state_of
+from kbroker.mirror import promotion_record
 from kbroker.mirror.group_reasons import reset_to_beginning
 from kbroker.mirror.promotion_record import Record
 from kbroker.mirror.reports import some_names
@@ -149,5 +149,5 @@ async def _groups_in(
         if offsets := {place: each.offset for place, each in committed.items() if place[0] in topics}:
             found[group] = offsets
 
-    await in_portions(read_group, [each for each in listed if not written_offsets.is_reserved(each)])
+    await in_portions(read_group, [each for each in listed if not is_mirror_group(each)])
     return found, errors

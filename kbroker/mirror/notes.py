@@ -10,12 +10,13 @@ import msgspec
 
 from kbroker.client import groups
 from kbroker.client.admin import Place
+from kbroker.config.topic_state import MIRROR_OWN_GROUP
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.mirror.reports import Freshness
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topics import Topic
 
-GROUP = "kbroker-mirror"
+GROUP = MIRROR_OWN_GROUP
 # The maximum number of offsets in one commit, because a commit becomes one batch of at most 1 MB.
 NOTES_PER_REQUEST = 1000
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.open_transactions import producers_of
-from kbroker.config.topic_state import TopicState, mirror_mark
+from kbroker.config.topic_state import TopicState, is_mirror_group, mirror_mark
 from kbroker.mirror import notes, written_offsets
 from kbroker.mirror.notes import Note
 from kbroker.mirror.reports import UNFINISHED, UNKNOWN, GroupReport, Report, TopicReport, some_names
@@ -138,5 +138,5 @@ async def _group_reports(
         is_copied = entries or (places and not listed[name].protocol_type)
         return group_report(name, entries, copies, now_ms) if is_copied else None
 
-    names = [name for name in listed if selection.has_group(name) and not written_offsets.is_reserved(name)]
+    names = [name for name in listed if selection.has_group(name) and not is_mirror_group(name)]
     return [each for each in await in_portions(describe, names) if each is not None]

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.groups import Committed
+from kbroker.config.topic_state import is_mirror_group
 from kbroker.mirror import notes
 from kbroker.mirror.group_facts import Offset
 from kbroker.mirror.side import Side, SideError, in_portions
@@ -86,11 +87,6 @@ class Written(msgspec.Struct, frozen=True, omit_defaults=True):
         return replace(self, replaced=present)
 
 
-def is_reserved(group: str) -> bool:
-    """Tell whether a group holds the state of a mirror."""
-    return group == notes.GROUP or group.startswith(PREFIX)
-
-
 def as_offset(entry: Written) -> Offset:
     """Encode an entry as the offset and metadata that are committed for the reserved group."""
     return Offset(entry.offset, msgspec.json.encode(entry).decode())
@@ -127,7 +123,7 @@ async def delete_all(target: Side, topics: Collection[str]) -> None:
 
     try:
         reserved = [
-            each.group_id for each in await target.call(groups.list_groups) if is_reserved(each.group_id)
+            each.group_id for each in await target.call(groups.list_groups) if is_mirror_group(each.group_id)
         ]
         has_copies = bool(set(reserved) - {notes.GROUP}) and await _has_copies_but(target, topics)
         await in_portions(delete_of, reserved)

@@ -3,6 +3,8 @@
 import pytest
 
 from tests.support.mirrors import run
+from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_groups import commit, committed, join
 
 pytestmark = pytest.mark.slow
 
@@ -39,6 +41,24 @@ def test_the_status_notices_another_number_of_partitions(old, new, mirror):
     assert "it has 2 partitions, and its source has 1" in mirror("follow", "--once").stderr
     run(old, "topic", "alter", "t", "--partitions", 3)
     assert "has 2 of its source's 3 partitions" in mirror("status", "--check").stderr
+    mirror("promote")
+
+
+def test_the_offset_0_that_the_target_commits_in_an_added_partition_does_not_block_the_promotion(
+    old, new, mirror
+):
+    old.produce("t", "a")
+    with (
+        RawClient(address_of(old.bootstrap_servers)) as source,
+        RawClient(address_of(new.bootstrap_servers)) as target,
+    ):
+        commit(source, "billing", {("t", 0): 1})
+        assert 0 == join(target, "billing").leave()
+        mirror("follow", "--once")
+        run(old, "topic", "alter", "t", "--partitions", 2)
+        mirror("follow", "--once")
+
+        assert {("t", 0): 1, ("t", 1): 0} == committed(target, "billing")
     mirror("promote")
 
 

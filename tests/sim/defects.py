@@ -33,6 +33,7 @@ from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.group_shard import GroupShard
 from kbroker.groups.share.listing import Listing
 from kbroker.node import inspection, last_point, startup
 from kbroker.node.node import Node
@@ -139,6 +140,11 @@ def _take_released_records_for_accepted(_, window, run, backoff):
 def _let_the_reset_decide_in_added_partitions(first_start, listing, topic_id, partition):
     start = first_start(listing, topic_id, partition)
     return NO_START if start == 0 and partition else start
+
+
+@_wraps("added-partitions-get-no-offsets", GroupShard, "partitions_added")
+def _commit_nothing_in_added_partitions(partitions_added, shard, additions):
+    pass
 
 
 @_wraps("paused-records-dropped", Window, "_end_pause")

@@ -32,6 +32,7 @@ from tests.sim.runs.run import IDLE_SHARE, UNSYNCED_SHARE, WORK, Outcome, has_mo
         pytest.param("acceptance-not-stored", "delivered after its acceptance", marks=pytest.mark.long),
         pytest.param("released-records-dropped", "shared record forgotten", marks=pytest.mark.long),
         pytest.param("added-partitions-begin-at-the-end", "job without acceptance", marks=pytest.mark.long),
+        pytest.param("added-partitions-get-no-offsets", "record skipped", marks=pytest.mark.long),
         pytest.param("paused-records-dropped", "job without acceptance", marks=pytest.mark.long),
         pytest.param("session-stays-at-a-former-leader", "fetch session stalls", marks=pytest.mark.long),
         pytest.param("open-transactions-shared", "uncommitted record acquired", marks=pytest.mark.long),

@@ -269,6 +269,8 @@ class Topics:
         for replicas in more.replicas:
             change.partitions_changed.append((topic, len(topic.partitions)))
             topic.partitions.append(Leadership(self._state, change).new_partition(replicas))
+        if more.replicas:
+            change.partitions_added.append((topic, range(more.first, len(topic.partitions))))
         return topic
 
     def _raise_epochs(self, command: c.RaiseEpochs, change: Change) -> None:

@@ -195,7 +195,7 @@ async def add_partitions(page: Page) -> Response:
         question=f"Expand {name} from {before} to {count} partitions?",
         consequence="Partitions cannot be removed. New records may go to a different partition than earlier records "
         "with the same key.",
-        warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, adds_partitions=True)),
+        warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, adds_partitions=count - before)),
         button="Add partitions",
         command=command,
         back=back,

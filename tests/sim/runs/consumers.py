@@ -25,6 +25,7 @@ class Consumer(Workload):
     """Sends all fields in each heartbeat, as stock clients do after an error."""
 
     rest_seconds_max = 2.0
+    group = GROUP
 
     def __init__(self, stage: Stage, name: str, topics: dict[str, int]) -> None:
         super().__init__(stage, name)
@@ -42,7 +43,7 @@ class Consumer(Workload):
             leave = self._request(member_epoch=-1)
             self._restart()
             if chance < 0.1:  # otherwise it has died
-                await self.client.ask(await self.client.coordinator(GROUP), leave)
+                await self.client.ask(await self.client.coordinator(self.group), leave)
         elif chance < 0.8:
             self._owned = self._assigned
         await self._beat()
@@ -55,7 +56,7 @@ class Consumer(Workload):
             await asyncio.sleep(1)
 
     def _request(self, **fields: object) -> cg.ConsumerGroupHeartbeatRequest:
-        return cg.ConsumerGroupHeartbeatRequest(group_id=GROUP, member_id=self._id, **fields)
+        return cg.ConsumerGroupHeartbeatRequest(group_id=self.group, member_id=self._id, **fields)
 
     async def _beat(self) -> None:
         request = self._request(
@@ -68,13 +69,13 @@ class Consumer(Workload):
             ],
         )
         try:
-            answer = checked(await self.client.ask(await self.client.coordinator(GROUP), request))
+            answer = checked(await self.client.ask(await self.client.coordinator(self.group), request))
         except KafkaError as error:
             if error.code not in JOIN_AGAIN:
                 raise
             return self._restart()
         assigned = places_of(answer.assignment.topic_partitions)
-        self.stage.holders.check_told(GROUP, self._id, answer.member_epoch, assigned)
+        self.stage.holders.check_told(self.group, self._id, answer.member_epoch, assigned)
         self.stage.counts["partitions assigned by a coordinator"] += len(assigned - self._assigned)
         self._epoch, self._assigned, self._owned = answer.member_epoch, assigned, self._owned | assigned
 

@@ -33,6 +33,7 @@ from tests.sim.faults.kinds import ALL, LOST_TOMBSTONE, PAGE_CACHE, STAYING, wit
 from tests.sim.faults.schedule import lone_fault, overlapping_faults, staying_fault
 from tests.sim.faults.voters import give_only_a_seed
 from tests.sim.runs import backup, consumers, idle, sharers
+from tests.sim.runs.added_partitions import LatestConsumer
 from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
 from tests.sim.runs.jobs import Jobs
@@ -124,6 +125,7 @@ WORK = [
     "offsets committed",
     "groups joined",
     "partitions assigned by a coordinator",
+    "records consumed in added partitions",
     "shared records accepted",
     "shared records delivered again",
     "committed records acquired",
@@ -351,6 +353,7 @@ def _workloads(stage: Stage, seed: int) -> list[Workload]:
         Member(stage, "second", "events", 2, owners),
         consumers.Consumer(stage, "third", {"events": 2, "table": 1}),
         consumers.Bystander(stage, "fourth", {"events": 2, "table": 1}),
+        LatestConsumer(stage),
         *sharers.sharers_of(stage),
         sharers.CommittedSharer(stage, Random(f"auditor {seed}")),
         SessionConsumer(stage, Random(f"sessions {seed}")),
