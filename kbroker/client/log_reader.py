@@ -17,7 +17,7 @@ from typing import NamedTuple
 from kbroker.client.admin import EARLIEST, LATEST, Place, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import name_of, unreadable_text
-from kbroker.client.errors import error_about
+from kbroker.client.errors import error_about, naming_denial
 from kbroker.client.fetch_results import FetchResult, Outcome
 from kbroker.client.fetching import read_partition
 from kbroker.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
@@ -194,7 +194,7 @@ class LogReader:
         ):
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, unreadable_text(place, offset))
         if part.outcome is Outcome.ERROR:
-            raise error_about(f"{name_of(place)} cannot be read", part.error_code)
+            raise naming_denial(error_about(f"{name_of(place)} cannot be read", part.error_code), place[0])
         return part
 
 

@@ -517,7 +517,11 @@ def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, mon
         queue.fail(b"a")
         for missing, words in rights:
             set_acls(queue.producer, *(acl for acl, _ in rights if acl != missing))
-            assert words in cli(*command, code=1).err
+            refusal = " ".join(cli(*command, code=1).err.split())
+            assert words in refusal
+            if missing.name != "dlq.jobs":  # the brokers do not reveal this topic's name without the ACL
+                assert f"acl allow User:anne {missing.operation.name.lower()} " in refusal
+                assert f" {missing.name} -b " in refusal
             assert [b"a"] == queue.values("read_uncommitted")
 
         set_acls(queue.producer, *(acl for acl, _ in rights))
