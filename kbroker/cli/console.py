@@ -7,6 +7,7 @@ import socket
 import time
 from contextlib import AsyncExitStack
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -14,10 +15,28 @@ from kbroker import __version__
 from kbroker.cli import GivenPath
 from kbroker.cli.common import Session, remote
 from kbroker.cli.help_layout import Command
+from kbroker.cli.proposals import Invocation
 from kbroker.cli.registry_option import registry_option, settings_of
 from kbroker.console.site import DEFAULT_PORT, LOOPBACK, Site, chosen_token, listen
 
+if TYPE_CHECKING:
+    from kbroker.console.advice import Action
+
 _FILE = GivenPath(path_type=Path, exists=True, dir_okay=False)
+
+
+class _Advisor:
+    """Explains an error in the console as the equivalent subcommand would."""
+
+    def explain(self, error: BaseException, action: Action | None = None) -> str:
+        from kbroker.cli.fixes import say
+
+        return say(error, invocation=action and Invocation(*action))
+
+    def grant(self, error: BaseException, action: Action) -> str | None:
+        from kbroker.cli.grants import command_to_grant
+
+        return command_to_grant(error, Invocation(*action))
 
 
 @click.command(cls=Command)
@@ -76,7 +95,6 @@ async def console(
       kbroker console
       kbroker console --profile prod --read-only
     """
-    from kbroker.cli.fixes import say
     from kbroker.console.server import serve
 
     if not host.strip() or host.count(":") == 1:
@@ -103,4 +121,4 @@ async def console(
             time.tzset()
             session.done(f"kbroker {__version__} console at {link}", {"link": link})
 
-        await serve(site, session.reach, listener, registry=registry, explain=say, on_ready=on_ready)
+        await serve(site, session.reach, listener, registry=registry, advisor=_Advisor(), on_ready=on_ready)

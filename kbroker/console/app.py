@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from enum import Enum, auto
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple, TypeVar
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from starlette.applications import Starlette
@@ -15,10 +18,11 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from kbroker import __version__
-from kbroker.client.errors import Cause, ClientError, LoginRefused, RegistryDown
+from kbroker.client.errors import SENTENCES, Cause, ClientError, LoginRefused, RegistryDown
 from kbroker.config.units import amount_text, unit_of
 from kbroker.console import display, record_display
-from kbroker.console.page import Console, Missing, Page, status_of
+from kbroker.console.once import run_once
+from kbroker.console.page import Console, Missing, Page, Purpose, status_of
 from kbroker.console.pages import (
     brokers,
     clients,
@@ -45,6 +49,7 @@ HERE = Path(__file__).parent
 # A request that takes longer than this gets a timeout page with status 503.
 PAGE_SECONDS_MAX = 10.0
 
+T = TypeVar("T")
 Handler = Callable[[Page], Awaitable[Response]]
 
 
@@ -53,45 +58,72 @@ class Use(Enum):
 
     ENTER = auto()  # open to anyone, for logging in and out
     READ = auto()  # requires the console token or a login
-    CHANGE = auto()  # like READ, but also requires a writable console, and the CSRF token in each POST
+    CHANGE = (
+        auto()
+    )  # like READ, but also requires a writable console, and the CSRF token. A POST takes effect once
 
 
-PAGES: list[tuple[str, Handler, Use]] = [
-    ("/", overview.show, Use.READ),
-    ("/login", login.log_in, Use.ENTER),
-    ("/logout", login.log_out, Use.ENTER),
-    ("/brokers/{name}", brokers.show, Use.READ),
-    ("/brokers/{name}/configs", brokers.configs, Use.READ),
-    ("/topics", topics.list_all, Use.READ),
-    ("/new-topic", topics.create, Use.CHANGE),
-    ("/topics/{name}", records.browse, Use.READ),
-    ("/topics/{name}/download", records.download, Use.READ),
-    ("/topics/{name}/records/{partition}/{offset}", records.show_one, Use.READ),
-    ("/topics/{name}/records/{partition}/{offset}/value", records.download_value, Use.READ),
-    ("/topics/{name}/records/{partition}/{offset}/resend", producing.resend, Use.CHANGE),
-    ("/topics/{name}/records/{partition}/{offset}/edit", producing.edit, Use.CHANGE),
-    ("/topics/{name}/send", forwarding.send, Use.CHANGE),
-    ("/topics/{name}/produce", producing.produce, Use.CHANGE),
-    ("/topics/{name}/partitions", topics.partitions, Use.READ),
-    ("/topics/{name}/groups", groups.of_topic, Use.READ),
-    ("/topics/{name}/schemas", schemas.of_topic, Use.READ),
-    ("/topics/{name}/add-partitions", topics.add_partitions, Use.CHANGE),
-    ("/topics/{name}/configs", topics.configs, Use.READ),
-    ("/topics/{name}/configure", topics.configure, Use.CHANGE),
-    ("/topics/{name}/empty", topics.empty, Use.CHANGE),
-    ("/topics/{name}/delete", topics.delete, Use.CHANGE),
-    ("/groups", groups.list_all, Use.READ),
-    ("/groups/{name}", groups.show, Use.READ),
-    ("/groups/{name}/reset", group_changes.reset, Use.CHANGE),
-    ("/groups/{name}/resend", failed_jobs.resend, Use.CHANGE),
-    ("/groups/{name}/delete", group_changes.delete, Use.CHANGE),
-    ("/schemas", schemas.list_all, Use.READ),
-    ("/schemas/{name}", schemas.show, Use.READ),
-    ("/schemas/{name}/difference", schemas.compare, Use.READ),
-    ("/schema-ids/{name}", schemas.show_id, Use.READ),
-    ("/clients", clients.list_all, Use.READ),
-    ("/users", security.users, Use.READ),
-    ("/acls", security.acls, Use.READ),
+class Row(NamedTuple):
+    """One page of the console."""
+
+    path: str
+    handler: Handler
+    use: Use
+    purpose: Purpose
+
+
+_COPY = Purpose("consume", on_submit="produce")
+PAGES = [
+    Row("/", overview.show, Use.READ, Purpose("cluster status")),
+    Row("/login", login.log_in, Use.ENTER, Purpose()),
+    Row("/logout", login.log_out, Use.ENTER, Purpose()),
+    Row("/brokers/{name}", brokers.show, Use.READ, Purpose("cluster status")),
+    Row("/brokers/{name}/configs", brokers.configs, Use.READ, Purpose("config get")),
+    Row("/topics", topics.list_all, Use.READ, Purpose("topic list")),
+    Row("/new-topic", topics.create, Use.CHANGE, Purpose("topic create")),
+    Row("/topics/{name}", records.browse, Use.READ, Purpose("consume")),
+    Row("/topics/{name}/download", records.download, Use.READ, Purpose("consume")),
+    Row("/topics/{name}/records/{partition}/{offset}", records.show_one, Use.READ, Purpose("consume")),
+    Row(
+        "/topics/{name}/records/{partition}/{offset}/value",
+        records.download_value,
+        Use.READ,
+        Purpose("consume"),
+    ),
+    Row("/topics/{name}/records/{partition}/{offset}/resend", producing.resend, Use.CHANGE, _COPY),
+    Row("/topics/{name}/records/{partition}/{offset}/edit", producing.edit, Use.CHANGE, _COPY),
+    Row(
+        "/topics/{name}/send",
+        forwarding.send,
+        Use.CHANGE,
+        replace(_COPY, derived=("at", "end", "to", "count")),
+    ),
+    Row("/topics/{name}/produce", producing.produce, Use.CHANGE, Purpose("produce")),
+    Row("/topics/{name}/partitions", topics.partitions, Use.READ, Purpose("topic describe")),
+    Row("/topics/{name}/groups", groups.of_topic, Use.READ, Purpose("group list")),
+    Row("/topics/{name}/schemas", schemas.of_topic, Use.READ, Purpose("topic describe")),
+    Row("/topics/{name}/add-partitions", topics.add_partitions, Use.CHANGE, Purpose("topic alter")),
+    Row("/topics/{name}/configs", topics.configs, Use.READ, Purpose("config get")),
+    Row("/topics/{name}/configure", topics.configure, Use.CHANGE, Purpose("config set")),
+    Row("/topics/{name}/empty", topics.empty, Use.CHANGE, Purpose("topic delete-records")),
+    Row("/topics/{name}/delete", topics.delete, Use.CHANGE, Purpose("topic delete")),
+    Row("/groups", groups.list_all, Use.READ, Purpose("group list")),
+    Row("/groups/{name}", groups.show, Use.READ, Purpose("group describe")),
+    Row(
+        "/groups/{name}/reset",
+        group_changes.reset,
+        Use.CHANGE,
+        Purpose("group reset-offsets", derived=("previewed",)),
+    ),
+    Row("/groups/{name}/resend", failed_jobs.resend, Use.CHANGE, Purpose("group resend")),
+    Row("/groups/{name}/delete", group_changes.delete, Use.CHANGE, Purpose("group delete")),
+    Row("/schemas", schemas.list_all, Use.READ, Purpose("schema list")),
+    Row("/schemas/{name}", schemas.show, Use.READ, Purpose("schema get")),
+    Row("/schemas/{name}/difference", schemas.compare, Use.READ, Purpose("schema get")),
+    Row("/schema-ids/{name}", schemas.show_id, Use.READ, Purpose("schema get")),
+    Row("/clients", clients.list_all, Use.READ, Purpose("client list")),
+    Row("/users", security.users, Use.READ, Purpose("user list")),
+    Row("/acls", security.acls, Use.READ, Purpose("acl list")),
 ]
 
 _TITLES = {
@@ -105,11 +137,11 @@ _TITLES = {
 def build_app(console: Console) -> ASGIApp:
     """Return the console's ASGI application, wrapped in the Host and Origin header checks."""
 
-    def route(path: str, handler: Handler, use: Use) -> Route:
+    def route(row: Row) -> Route:
         async def endpoint(request: Request) -> Response:
-            return await _answer(Page(console, request), handler, use)
+            return await _answer(Page(console, request, row.purpose), row)
 
-        return Route(path, endpoint, methods=["GET"] if use is Use.READ else ["GET", "POST"])
+        return Route(row.path, endpoint, methods=["GET"] if row.use is Use.READ else ["GET", "POST"])
 
     async def health(request: Request) -> Response:
         if await console.clusters.is_own_login_refused():
@@ -124,8 +156,8 @@ def build_app(console: Console) -> ASGIApp:
     routes = [
         *static,
         Route("/health", health),
-        *(route(*row) for row in PAGES),
-        route("/{rest:path}", _unknown, Use.READ),
+        *(route(row) for row in PAGES),
+        route(Row("/{rest:path}", _unknown, Use.READ, Purpose())),
     ]
     site = console.site
     return Guard(Starlette(routes=routes), answers_to=site.answers_to, refusal=_refusal, origin=site.origin)
@@ -162,28 +194,51 @@ def build_templates() -> Environment:
     return templates
 
 
-async def _answer(page: Page, handler: Handler, use: Use) -> Response:
+async def _answer(page: Page, row: Row) -> Response:
+    if (refusal := await _guarded(page, partial(_admit, page, row.use))) is not None:
+        return refusal
+    run = partial(_guarded, page, partial(_handle, page, row))
+    return await (run_once(page, run) if page.is_post and row.use is Use.CHANGE else run())
+
+
+async def _guarded(page: Page, step: Callable[[], Awaitable[T]]) -> T | Response:
+    """Return the result of a step, or an error page if it fails or takes too long."""
     try:
         async with asyncio.timeout(PAGE_SECONDS_MAX):
-            return await _admit(page, handler, use)
-    except TimeoutError:
-        doubt = "The change may have been made. Check before you try again." if page.is_post else "Try again."
+            return await step()
+    except TimeoutError as error:
         who = "The brokers or the schema registry" if page.has_registry else "The brokers"
-        return _error(page, 503, f"{who} did not respond within {PAGE_SECONDS_MAX:g} s. {doubt}")
+        words = f"{who} did not respond within {PAGE_SECONDS_MAX:g} s."
+        return _error(
+            page, 503, page.with_doubt(words, error) if page.may_have_changed else f"{words} Try again."
+        )
     except ClientDisconnect:
         return Response(status_code=400)
     except (KafkaError, ClientError) as error:
-        # The broker no longer accepts this session's password, so the user must log in again.
-        if isinstance(error, LoginRefused) and page.person is not None:
-            page.console.visitors.log_out(page.person)
-            return login.lead_to_login(page)
-        if isinstance(error, LoginRefused) and error.cause is Cause.SASL_EXPECTED:
-            return login.lead_to_login(page)
-        title = "The schema registry cannot be used" if isinstance(error, RegistryDown) else None
-        return _error(page, status_of(error), page.console.explain(error), title)
+        page.note_failure(error)
+        return _failure(page, error)
 
 
-async def _admit(page: Page, handler: Handler, use: Use) -> Response:
+def _failure(page: Page, error: KafkaError | ClientError) -> Response:
+    # The broker no longer accepts this session's password, so the user must log in again.
+    if isinstance(error, LoginRefused) and page.person is not None:
+        page.console.visitors.log_out(page.person)
+        return login.lead_to_login(page)
+    if isinstance(error, LoginRefused) and error.cause is Cause.SASL_EXPECTED:
+        return login.lead_to_login(page)
+    if (
+        isinstance(error, KafkaError)
+        and hasattr(page, "cluster")
+        and (grant := page.console.advisor.grant(error, page.action))
+    ):
+        message = error.message or SENTENCES[error.code]
+        return page.render("error.html", status=403, title=_TITLES[403], message=message, grant=grant)
+    title = "The schema registry cannot be used" if isinstance(error, RegistryDown) else None
+    return _error(page, status_of(error), page.with_doubt(page.explain(error), error), title)
+
+
+async def _admit(page: Page, use: Use) -> Response | None:
+    """Read the form, and return None if the request may go to its handler."""
     if "token" in page.request.query_params:
         return login.take_token(page)
     if use is not Use.ENTER and not (page.person or page.holder):
@@ -193,12 +248,18 @@ async def _admit(page: Page, handler: Handler, use: Use) -> Response:
         return _error(page, 403, "This console runs with --read-only. Use the command line for changes.")
     if page.is_post:
         await page.read_form(is_login=use is Use.ENTER)
-    if use is Use.ENTER:
-        return await handler(page)
-    if page.is_post and not same(page.visitor.form_token, page.fields.get("form_token", "")):
-        return _error(page, 403, "This form is from another login session. Reload the page.")
-    async with page.console.clusters.of(page.visitor) as page.cluster:
-        return await handler(page)
+        if use is not Use.ENTER and not same(page.visitor.form_token, page.fields.get("form_token", "")):
+            return _error(page, 403, "This form is from another login session. Reload the page.")
+    return None
+
+
+async def _handle(page: Page, row: Row) -> Response:
+    if row.use is Use.ENTER:
+        return await row.handler(page)
+    clusters = page.console.clusters
+    lent = clusters.for_change(page.visitor, page.changes) if page.is_post else clusters.of(page.visitor)
+    async with lent as page.cluster:
+        return await row.handler(page)
 
 
 async def _unknown(page: Page) -> Response:

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from typing import NamedTuple
 
+from kbroker.client.changes import Changes
 from kbroker.client.cluster import NEXT_ADDRESS_SECONDS, Cluster
 from kbroker.client.errors import ClientError, LoginRefused, Unreachable
 from kbroker.client.identity import NamedCluster, Successor
@@ -22,7 +23,7 @@ CLIENT_ID = "kbroker-console"
 CONNECT_SECONDS = 2.5
 FURTHER_ADDRESSES_MAX = 2
 RETRY_SECONDS, SHORT_WAIT_SECONDS = 2.0, 1.5
-# Connections are reused for this long after they are opened, so a deleted user loses access within this time.
+# Connections are reused for this long after they are opened, so a deleted user can read for no longer than this.
 REUSE_SECONDS = 30.0
 # /health tests the console's login at most once in this interval, and likewise the connection to the brokers.
 OWN_LOGIN_SECONDS = 1.0
@@ -73,6 +74,17 @@ class Clusters:
             raise
         if time.monotonic() > opened.until or self._idle.setdefault(visitor, opened) is not opened:
             await opened.cluster.aclose()
+
+    @asynccontextmanager
+    async def for_change(self, visitor: Visitor, changes: Changes) -> AsyncIterator[Cluster]:
+        """Lend a `Cluster` that records its requests in `changes`.
+
+        Its connections are new, because brokers check a password only at login, and the user may have been deleted.
+        """
+        async with aclosing(self._new(visitor.login or self.settings.sasl, changes)) as cluster:
+            async with self._connecting(cluster):
+                await cluster.metadata([])
+            yield cluster
 
     async def mechanisms(self) -> list[str]:
         """Return the SASL mechanisms that the brokers offer, or an empty list if they do not require authentication."""
@@ -129,7 +141,7 @@ class Clusters:
         cluster.named = NamedCluster(cluster.bootstrap)
         return cluster
 
-    def _new(self, sasl: Credentials | None) -> Cluster:
+    def _new(self, sasl: Credentials | None, changes: Changes | None = None) -> Cluster:
         # Include the brokers' advertised addresses, so that pages keep working while the bootstrap server is down.
         addresses = list(dict.fromkeys([*self.settings.bootstrap, *self.named.advertised]))
         cluster = Cluster(
@@ -139,7 +151,7 @@ class Clusters:
             client_id=CLIENT_ID,
             retry_seconds=RETRY_SECONDS,
             impatient=True,
-            changes=self.settings.changes,
+            changes=changes or self.settings.changes,
             named=self.named,
         )
         cluster.short_wait_seconds = SHORT_WAIT_SECONDS

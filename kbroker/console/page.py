@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl, unquote, urlencode
 
@@ -13,6 +14,7 @@ from jinja2 import Environment
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from kbroker.client.changes import Changes, Effect
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import (
     Cause,
@@ -25,13 +27,20 @@ from kbroker.client.errors import (
     RegistryRefusal,
     Unreachable,
 )
+from kbroker.client.partial_changes import PartlyApplied
+from kbroker.client.settings import login_principal
+from kbroker.client.topics import id_of
+from kbroker.console.advice import Action, Advisor
 from kbroker.console.catalogs import Catalogs
 from kbroker.console.clusters import Clusters
 from kbroker.console.commands import Commands
+from kbroker.console.display import sentence
 from kbroker.console.memory import Observations
 from kbroker.console.site import Site
+from kbroker.console.submissions import Done, Repeat, Submissions, attempts_in, digest_of, request_in
 from kbroker.console.visitors import Notice, Visitor, Visitors
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
 if TYPE_CHECKING:
     from kbroker.client.schemas.catalog import Catalog
@@ -46,6 +55,13 @@ ROWS = 100  # rows per page in a paginated list
 INT32_MAX, INT64_MAX = (1 << 31) - 1, (1 << 63) - 1
 
 _MISSING = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)
+# After any other retriable error, such as a timeout or a change of leader, the broker may have made the change.
+_RETRIABLE_REJECTIONS = (
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED,
+)
 
 
 class Missing(ClientError):
@@ -60,7 +76,13 @@ class Console:
     visitors: Visitors
     clusters: Clusters
     templates: Environment
-    explain: Callable[[BaseException], str]  # formats an error and its fix, as the command line does
+    advisor: Advisor
+    submissions: Submissions = field(default_factory=Submissions)
+
+    @property
+    def explain(self) -> Callable[[BaseException], str]:
+        """A function that formats an error and its fix, for errors that do not depend on the request."""
+        return self.advisor.explain
 
     @property
     def catalogs(self) -> Catalogs:
@@ -78,13 +100,24 @@ class Rows:
     total: int
 
 
+@dataclass(frozen=True, slots=True)
+class Purpose:
+    """The description of a page that its row in the table of pages gives to the shared handling."""
+
+    subcommand: str = ""  # the equivalent subcommand, whose permissions the page needs
+    on_submit: str = ""  # the subcommand that is equivalent to submitting the form, if it is a different one
+    # The form's hidden fields that a preview computes from the others. They do not tell two submissions apart, because
+    # they may differ after Back.
+    derived: tuple[str, ...] = ()
+
+
 class Page:
     """One HTTP request, with helpers to read its input and build a response. `cluster` is set after authentication."""
 
     cluster: Cluster
 
-    def __init__(self, console: Console, request: Request) -> None:
-        self.console, self.request = console, request
+    def __init__(self, console: Console, request: Request, purpose: Purpose) -> None:
+        self.console, self.request, self._purpose = console, request, purpose
         self.is_post = request.method == "POST"
         self.fields: Mapping[str, str] = (
             request.query_params
@@ -92,7 +125,14 @@ class Page:
         self.holder = console.visitors.by_token_cookie(self._cookie("token"))
         self.person = console.visitors.by_login_cookie(self._cookie("login"))
         self.now_ms = time.time_ns() // 1_000_000
+        self.changes = Changes(
+            console.clusters.settings.changes.read_only_by
+        )  # the requests that a form has sent
+        self.result: Done | None = None
         self._problem: KafkaError | ClientError | None = None
+        self._is_rejected = False
+        self._topic_ids: dict[str, str] = {}
+        self._facts: list[object] = []
 
     @property
     def visitor(self) -> Visitor:
@@ -136,10 +176,17 @@ class Page:
             raise Missing("this console has no schema registry", Cause.REGISTRY_MISSING)
         return catalog
 
+    async def topic(self, name: str | None = None) -> MetadataResponseTopic:
+        """Return the topic in the URL, or the named one. A confirmation then applies only to this very topic."""
+        found = await self.cluster.topic(self.name if name is None else name)
+        self.concerns({found.name or "": id_of(found)})
+        self.shows(len(found.partitions))
+        return found
+
     async def partitions_of_target(self, topic: str) -> int:
         """Return the partition count of a destination topic. Raises Missing, so that a typo cannot auto-create a topic."""
         try:
-            found = await self.cluster.topic(topic)
+            found = await self.topic(topic)
         except KafkaError as error:
             if error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise
@@ -177,8 +224,12 @@ class Page:
     @property
     def name(self) -> str:
         """The topic, group or subject name in the URL."""
+        return _fitting(self._name)
+
+    @property
+    def _name(self) -> str:
         name = unquote(self.request.path_params["name"])
-        return _fitting(self.request.query_params.get("name", name) if name == "-" else name)
+        return self.request.query_params.get("name", name) if name == "-" else name
 
     def text(self, field: str) -> str:
         """Return a field with surrounding whitespace removed, or "" if it is missing.
@@ -226,6 +277,7 @@ class Page:
             raise
         except (KafkaError, ClientError) as error:
             self._problem = error
+            self.note_failure(error)
 
     def render(self, template: str, *, status: int = 200, **values: Any) -> Response:
         """Render a template as the response, including any pending notice and any error that `attempt` caught."""
@@ -234,16 +286,21 @@ class Page:
         # Pages tolerate brokers that do not respond. A broker that belongs to another cluster is reported as an error,
         # because that problem does not go away by itself.
         problem = self._problem or next((each for each in silent if isinstance(each, OtherCluster)), None)
+        # A page that refreshes itself in another tab has the same cookies, and must not use up the notice.
+        is_refresh = self.request.headers.get("sec-fetch-dest") == "empty"
         html = self.console.templates.get_template(template).render(
             page=self,
             visitor=visitor,
-            notice=visitor.take_notice(notice_id) if visitor else None,
-            problem=problem and self.console.explain(problem),
+            notice=visitor.take_notice(notice_id) if visitor and not is_refresh else None,
+            problem=problem and self.with_doubt(self.explain(problem), problem),
             **values,
         )
         # An escape sequence in a search expression can produce an unpaired surrogate, which UTF-8 cannot encode.
         body = html.encode(errors="backslashreplace")
-        return HTMLResponse(body, status if self._problem is None else status_of(self._problem))
+        response = HTMLResponse(body, status if self._problem is None else status_of(self._problem))
+        if visitor and not self._cookie("browser"):
+            self._set_cookie(response, "browser", secrets.token_hex(16))
+        return response
 
     def confirm(
         self,
@@ -260,37 +317,135 @@ class Page:
             "confirm.html",
             question=question,
             consequence=consequence,
-            warnings=warnings,
+            warnings=[sentence(each[0].upper() + each[1:]) for each in warnings],
             button=button,
             command=command,
             back=back,
         )
 
-    @property
-    def is_confirmed(self) -> bool:
-        """Whether the user has submitted the confirmation form. False if the cluster id has changed since it was shown."""
-        is_same_cluster = self.fields.get("cluster_id", "") in ("", self.cluster.cluster_id)
-        return self.is_post and "confirmed" in self.fields and is_same_cluster
-
     def done(self, target: str, sentence: str, command: str) -> Response:
         """Redirect to `target` after a successful change, and show `sentence` and the equivalent CLI command there."""
         self.console.clusters.memory.note_change()
+        self.result = Done(target, sentence, command)
         return self.redirect(target, notice=self.visitor.keep_notice(Notice(sentence, command)))
 
     def redirect(self, target: str, **cookies: str) -> Response:
         """Redirect to `target` and set the given cookies. An empty value deletes a cookie."""
         response = RedirectResponse(target, 303)
         for kind, value in cookies.items():
-            response.set_cookie(
-                self._cookie_name(kind),
-                value,
-                max_age=None if value else 0,
-                httponly=True,
-                # With "strict", following a link from another site would always show the login page.
-                samesite="lax",
-                secure=self.console.site.is_https,
-            )
+            self._set_cookie(response, kind, value)
         return response
+
+    # Confirmations. A handler declares what its question is about before it reads `is_confirmed`, on GET and on POST.
+
+    def concerns(self, topic_ids: Mapping[str, str]) -> None:
+        """Declare the topics that a change is meant for, with their ids by name."""
+        self._topic_ids.update(topic_ids)
+
+    def shows(self, *facts: object) -> None:
+        """Declare state on which the user's decision depends. Omit what changes by itself, such as a record count."""
+        self._facts += facts
+
+    def forget_shown(self) -> None:
+        """Withdraw the topics and facts that were declared so far, before a new preview declares its own."""
+        self._topic_ids, self._facts = {}, []
+
+    @property
+    def shown(self) -> dict[str, str]:
+        """The hidden fields that tie a confirmation to its cluster, its topics and its facts."""
+        subject = digest_of(self.cluster.cluster_id, sorted(self._topic_ids.items()))
+        return {"subject": subject, "facts": digest_of(self._facts)}
+
+    @property
+    def outdated(self) -> str | None:
+        """The reason why the submitted confirmation no longer applies, or None."""
+        if not (self.is_post and "confirmed" in self.fields):
+            return None
+        changed = [name for name, value in self.shown.items() if self.fields.get(name, value) != value]
+        if "subject" in changed:
+            return "The topic or its cluster has been replaced since you were asked."
+        return "The details have changed since you were asked." if changed else None
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the user has submitted the confirmation form, and everything that it showed is still true."""
+        return self.is_post and "confirmed" in self.fields and not self.outdated
+
+    # Repeated forms
+
+    @property
+    def browser(self) -> str:
+        """An id of the visitor's browser, which tells apart the people who share the console token."""
+        return digest_of(self.visitor.cookie, self._cookie("browser"))
+
+    @property
+    def attempts(self) -> list[str]:
+        """The digest of the submitted form, after those of the attempts that it continues."""
+        place = self.request.scope["path"], self.request.query_params.get("name")
+        asked = request_in(self.fields, self._purpose.derived)
+        return attempts_in(self.fields, digest_of(self.console.clusters.named.id, place, asked))
+
+    @property
+    def repeat(self) -> Repeat | None:
+        """The form that makes the browser's latest change again, if a repeat of that change was held back."""
+        latest = self.console.submissions.latest(self.browser)
+        return latest.repeat if latest else None
+
+    @property
+    def may_have_changed(self) -> bool:
+        """Whether the brokers were sent a change, and are not known to have rejected all of it."""
+        return self.changes.strongest is not Effect.READ and not self._is_rejected
+
+    def note_failure(self, error: BaseException) -> None:
+        """Record the error that ends the request. After a clear rejection, the same form can be submitted again."""
+        self._is_rejected = _is_rejection(error)
+
+    def note_no_change(self) -> None:
+        """Record that the brokers rejected everything, for a handler that renders its own page about the failure."""
+        self._is_rejected = True
+
+    @property
+    def continued(self) -> str:
+        """The value of `CONTINUES` for a form that continues this failed request."""
+        return " ".join(self.attempts)
+
+    # Explaining errors
+
+    @property
+    def action(self) -> Action:
+        """The request as the equivalent subcommand. Use it only on pages that require authentication."""
+        settings, section = self.console.clusters.settings, self.request.scope["path"].split("/")[1]
+        name = self._name if "name" in self.request.path_params else ""
+        on_submit = self._purpose.on_submit if self.is_post else ""
+        typed = self.fields.get("topic", "").strip()
+        arguments = {
+            "topic": name if section == "topics" and not (on_submit and typed) else typed,
+            "group": name if section == "groups" else "",
+            "partitions": "more" * (self._purpose.subcommand == "topic alter"),
+        }
+        principal = login_principal(self.visitor.login or settings.sasl, has_tls=settings.tls)
+        return Action(on_submit or self._purpose.subcommand, arguments, self.commands.for_messages, principal)
+
+    def explain(self, error: BaseException) -> str:
+        """Format an error and its fix, as the equivalent subcommand does."""
+        return self.console.advisor.explain(error, self.action if hasattr(self, "cluster") else None)
+
+    def with_doubt(self, message: str, error: BaseException) -> str:
+        """Return an error's message, and add a warning if the outcome of the change is unknown."""
+        if not self.may_have_changed or isinstance(error, PartlyApplied):
+            return message
+        return f"{message.rstrip('.')}. The change may have been made. Check before you try again."
+
+    def _set_cookie(self, response: Response, kind: str, value: str) -> None:
+        response.set_cookie(
+            self._cookie_name(kind),
+            value,
+            max_age=None if value else 0,
+            httponly=True,
+            # With "strict", following a link from another site would always show the login page.
+            samesite="lax",
+            secure=self.console.site.is_https,
+        )
 
     def _cookie(self, kind: str) -> str:
         return self.request.cookies.get(self._cookie_name(kind), "")
@@ -319,6 +474,15 @@ def status_of(error: BaseException) -> int:
     ):
         return 503
     return 400
+
+
+def _is_rejection(error: BaseException) -> bool:
+    """Return whether an error shows that a change was not made, not even in part."""
+    if isinstance(error, PartlyApplied | Unreachable | Disconnected | TimeoutError):
+        return False
+    if not isinstance(error, KafkaError) or error.code in _RETRIABLE_REJECTIONS:
+        return True
+    return not error.code.retriable and error.code is not ErrorCode.UNKNOWN_SERVER_ERROR
 
 
 def _fitting(text: str) -> str:

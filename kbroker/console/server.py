@@ -10,6 +10,7 @@ from collections.abc import Callable
 from kbroker.client.errors import ClientError
 from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.client.settings import ClientSettings
+from kbroker.console.advice import Advisor
 from kbroker.console.app import build_app, build_templates
 from kbroker.console.clusters import Clusters
 from kbroker.console.page import Console
@@ -33,17 +34,17 @@ async def serve(
     listener: socket.socket,
     *,
     registry: RegistrySettings | None,
-    explain: Callable[[BaseException], str],
+    advisor: Advisor,
     on_ready: Callable[[], None],
 ) -> None:
-    """Serve the console until a stop signal arrives. `explain` formats an error as a message that includes its fix."""
+    """Serve the console until a stop signal arrives."""
     if site.is_shared and (settings.sasl is not None or settings.tls_options().has_keystore):
         raise ClientError(
             "a console that listens on a non-loopback address cannot have its own Kafka credentials, "
             "because each user logs in with their own account. Remove "
             "the SASL user and the client certificate, and pass only -b (with --tls or --ca for TLS)"
         )
-    console = Console(site, Visitors(site.token), Clusters(settings, registry), build_templates(), explain)
+    console = Console(site, Visitors(site.token), Clusters(settings, registry), build_templates(), advisor)
     server = WebServer(
         build_app(console),
         certificate=site.certificate,

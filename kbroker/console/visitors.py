@@ -25,6 +25,7 @@ class Notice(NamedTuple):
 
     sentence: str
     command: str
+    first_ms: int | None = None  # for a form that was held back, the time at which the change was made
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)

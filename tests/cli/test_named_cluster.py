@@ -16,7 +16,7 @@ from kbroker.client.identity import NamedCluster, Successor
 from kbroker.client.sasl import Credentials
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
-from tests.support.console import Visitor, console
+from tests.support.console import Visitor, console, hidden_fields
 from tests.support.raw_client import address_of
 from tests.support.registry import RegistryProcess, record
 from tests.support.waiting import eventually
@@ -212,15 +212,16 @@ def test_the_console_follows_a_new_cluster_and_asks_its_open_question_again():
             visitor = Visitor.with_link(running.link)
             with Broker(port=port, kbroker_cluster_id="first") as first:
                 first.create_topic("orders")
-                assert f"On cluster 127.0.0.1:{port}" in visitor.get("/topics/orders/delete").text
+                question = visitor.get("/topics/orders/delete")
+                assert f"On cluster 127.0.0.1:{port}" in question.text
             with Broker(port=port, kbroker_cluster_id="second") as second:
                 second.create_topic("orders")
                 eventually(lambda: visitor.get("/topics").status, equals=200)
 
-                visitor.submit("/topics/orders/delete", confirmed="1", cluster_id="first")
+                question = visitor.post("/topics/orders/delete", confirmed="1", **hidden_fields(question))
                 assert ["orders"] == second.topics()
 
-                visitor.submit("/topics/orders/delete", confirmed="1", cluster_id="second")
+                visitor.post("/topics/orders/delete", confirmed="1", **hidden_fields(question))
                 assert [] == second.topics()
 
 

@@ -19,7 +19,7 @@ TOKEN = "+123456789+bcde/="
 PROXIED = ("--behind-proxy", "--url", "https://kafka.example.com")
 # Only the paths come from the console's table. The access that each page needs is stated here.
 PROTECTED_PATHS = [
-    path.format(name="t", partition=0, offset=0) for path, _, _ in PAGES if path not in ("/login", "/logout")
+    path.format(name="t", partition=0, offset=0) for path, *_ in PAGES if path not in ("/login", "/logout")
 ]
 CHANGING_PATHS = [
     "/new-topic",

@@ -32,9 +32,8 @@ def test_only_the_previewed_letters_are_sent_and_a_repeated_form_sends_none(visi
 
     told = [visitor.follow(visitor.post(path, **form, confirmed=1)).text for _ in range(2)]
 
-    assert ["Sent 1 job again", "Sent 0 jobs again"] == [
-        re.search(r"Sent \d jobs? again", each)[0] for each in told
-    ]
+    assert ["Sent 1 job again"] * 2 == [re.search(r"Sent \d jobs? again", each)[0] for each in told]
+    assert [False, True] == ["Nothing was done this time" in each for each in told]
     assert [b"previewed", b"later", b"previewed"] == queue.values()
 
 

@@ -326,7 +326,7 @@ def test_looking_creates_no_topic_and_no_group():
     with Broker() as broker, console(broker.bootstrap_servers) as running:
         visitor = Visitor.with_link(running.link)
 
-        for path, _, _ in PAGES:
+        for path, *_ in PAGES:
             assert 500 > visitor.get(path.format(name="missing", partition=0, offset=0)).status
 
         assert "No topics to show" in visitor.get("/topics", internal=1).text

@@ -9,7 +9,6 @@ from starlette.responses import Response
 from kbroker.client.connected import limits_in_words, list_clients
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
-from kbroker.errors import ErrorCode, KafkaError
 from kbroker.quota_options import quota_arguments
 
 INTERVAL_SECONDS = 2
@@ -28,13 +27,7 @@ KEYS: Keys = {"load": lambda _: 0} | {key: itemgetter(key) for key in NAMES + NU
 async def list_all(page: Page) -> Response:
     """List the clients of all brokers with their measured load, optionally filtered by the `topic` parameter."""
     order, wanted, topic = Order.of(page, KEYS), page.text("q").lower(), page.text("topic") or None
-    try:
-        listing = await list_clients(page.cluster, INTERVAL_SECONDS, topic)
-    except KafkaError as error:
-        if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-            raise
-        grant = page.commands.granting_on_cluster("describe")
-        return page.render("error.html", status=403, title="Not allowed", message=error.message, grant=grant)
+    listing = await list_clients(page.cluster, INTERVAL_SECONDS, topic)
     chosen = [row for row in listing.rows if any(wanted in (row[key] or "").lower() for key in NAMES)]
     return page.render(
         "clients.html",

@@ -41,6 +41,7 @@ from kbroker.console.pages.selection import (
     end_at,
     selection_of,
 )
+from kbroker.console.submissions import CONTINUES
 from kbroker.errors import KafkaError
 from kbroker.sizes import counted
 
@@ -278,6 +279,8 @@ def _failed(
     progress = progress._replace(
         sent=progress.sent + producer.sent, handled=progress.handled.union(acknowledged)
     )
+    if not (acknowledged or doubtful):
+        page.note_no_change()
     refused = _place_of(entries[error.line - 1]) if isinstance(error, RecordRefused) else None
     return page.render(
         "send_failed.html",
@@ -285,7 +288,7 @@ def _failed(
         target=producer.topic,
         progress=progress,
         count=progress.sent + len(left),
-        reason=page.console.explain(error),
+        reason=page.explain(error),
         refused=refused,
         left=_runs_by_partition(left),
         doubtful=_runs_by_partition(doubtful),
@@ -293,7 +296,7 @@ def _failed(
         skip=_places_text(doubtful or ([refused] if refused else [])),
         hidden=current.fields(page, current.start, progress)
         | {"to": page.text("to"), "count": len(left), "topic": producer.topic}
-        | {"partitioner": producer.partitioner, "hash_confirmed": 1},
+        | {"partitioner": producer.partitioner, "hash_confirmed": 1, CONTINUES: page.continued},
         back=address("topics", page.name, **chosen_in(page)),
     )
 

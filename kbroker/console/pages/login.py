@@ -65,6 +65,8 @@ async def log_in(page: Page) -> Response:
         await page.console.clusters.check(login)
     except LoginRefused:
         return form(401, f"The broker rejected this user name and password (SASL mechanism {mechanism}).")
+    if page.person is not None:
+        visitors.log_out(page.person)
     return page.redirect(target, login=visitors.log_in(login).cookie)
 
 

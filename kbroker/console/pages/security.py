@@ -6,13 +6,14 @@ from operator import itemgetter
 
 from starlette.responses import Response
 
-from kbroker.client.acls import describe
+from kbroker.client.acls import UPGRADE, applying_to, ignored, principal_of
 from kbroker.client.users import describe_users
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.security.acls import AclFilter
+from kbroker.security.acls import Acl, Pattern, Resource
 
+_RESOURCES = {"topic": Resource.TOPIC, "group": Resource.GROUP}
 ACL_KEYS: Keys = {
     name: itemgetter(name)
     for name in ("principal", "permission", "operation", "resource_type", "resource", "host")
@@ -29,14 +30,29 @@ async def users(page: Page) -> Response:
 
 
 async def acls(page: Page) -> Response:
-    """List the ACLs."""
+    """List all ACLs, or those that apply to a user, a topic or a group, as `kbroker acl list` does."""
+    user, names = page.text("user"), {field: name for field in _RESOURCES if (name := page.text(field))}
+    resources = [(_RESOURCES[field], name, Pattern.LITERAL) for field, name in names.items()]
     try:
-        found = [acl.in_words() for acl in await describe(page.cluster, [AclFilter()])]
+        found = await applying_to(page.cluster, principal_of(user) if user else None, resources)
     except KafkaError as error:
         if error.code != ErrorCode.SECURITY_DISABLED:
             raise
         return page.render("acls.html", rows=page.rows([]), has_authorizer=False)
-    wanted = page.text("q").lower()
-    chosen = [acl for acl in found if any(wanted in field.lower() for field in acl.values())]
-    order = Order.of(page, ACL_KEYS)
-    return page.render("acls.html", rows=page.rows(order.sorted(chosen)), order=order, has_authorizer=True)
+    wanted, order = _plain(page.text("q")), Order.of(page, ACL_KEYS)
+    chosen = [acl for acl in map(Acl.in_words, found) if any(wanted in _plain(each) for each in acl.values())]
+    options = [word for field, name in names.items() for word in (f"--{field}", name)]
+    return page.render(
+        "acls.html",
+        rows=page.rows(order.sorted(chosen)),
+        order=order,
+        has_authorizer=True,
+        command=page.commands.of("acl list", user or None, *options) if user or names else None,
+        hidden_count=len(found) - len(chosen),
+        upgrade=UPGRADE if await ignored(page.cluster, found) else None,
+    )
+
+
+def _plain(text: str) -> str:
+    """Normalize text for a search, because the page shows DESCRIBE_CONFIGS as describe-configs."""
+    return text.lower().replace("_", "-").replace(" ", "-")
