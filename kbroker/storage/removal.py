@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kbroker.observe import logs
+from kbroker.seams import FolderSyncFailed
 from kbroker.storage.files.failures import passes
 from kbroker.storage.job_failures import JobFailures, JobKind
 
@@ -19,8 +20,11 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("storage")
 
-# A removal that failed for lack of space or descriptors is retried after this time.
+# A failed removal is retried after this time.
 RETRY_MS = 5000
+# Unless the cause is a lack of space, descriptors or memory, the delay doubles up to this limit. Such a cause, for
+# example a missing permission, lasts until an operator fixes it.
+RETRY_MS_MAX = 60_000
 # The maximum number of removals to start in one loop iteration. A limit is needed because all folders of a deleted
 # topic become due at the same time.
 BEGINS_MAX = 100
@@ -31,7 +35,7 @@ RemoveFile = Callable[[str], None]
 class _Removal:
     """One removal: `prepare` runs on the loop, and then `remove` in a thread."""
 
-    __slots__ = ("prepare", "remove", "segment_bytes", "what")
+    __slots__ = ("failures", "prepare", "remove", "segment_bytes", "what")
 
     def __init__(
         self, what: object, prepare: Callable[[], None], remove: Callable[[RemoveFile], None]
@@ -39,7 +43,8 @@ class _Removal:
         self.what = what
         self.prepare = prepare
         self.remove = remove
-        self.segment_bytes = 0
+        self.segment_bytes = 0  # the bytes that `Removals.waiting_bytes` counts for this removal
+        self.failures = 0
 
 
 class Removals:
@@ -79,7 +84,7 @@ class Removals:
 
     def add_folder(self, path: str, delay_ms: int | None, prepare: Callable[[], None]) -> None:
         """Remove a folder after `delay_ms`, or now if that is None. `prepare` runs first, and must succeed."""
-        removal = _Removal(path, prepare, partial(remove_tree, self._disk, path))
+        removal = _Removal(path, prepare, partial(_remove_folder, self._disk, path))
         if delay_ms is None:
             self._begin(removal)
         else:
@@ -133,15 +138,33 @@ class Removals:
 
     def _ended(self, removal: _Removal, _: None, error: BaseException | None) -> None:
         self._freeing.go_on()
-        self._failures.note_outcome(JobKind.FILE_REMOVAL, error)
-        if error is not None and passes(error) and not self._released:
-            logger.warning("not removed yet", what=removal.what, error=str(error))
-            return self._wait(removal, RETRY_MS)
-        self.waiting_bytes -= removal.segment_bytes
+        self._failures.note_outcome(JobKind.FILE_REMOVAL, error, removal)
         if error is None:
             self.removed_bytes += removal.segment_bytes
-        else:
+            self._stop_counting(removal)
+            if removal.failures:
+                logger.info("removed after failures", what=removal.what, failures=removal.failures)
+        elif self._released or isinstance(error, FolderSyncFailed):  # a failed fsync is never retried
+            self._failures.clear(JobKind.FILE_REMOVAL, removal)
+            self._stop_counting(removal)
             logger.warning("not removed; the next start tries again", what=removal.what, error=str(error))
+        else:
+            self._retry(removal, error)
+
+    def _retry(self, removal: _Removal, error: BaseException) -> None:
+        if not removal.failures:
+            logger.warning("not removed yet", what=removal.what, error=str(error))
+        delay_ms = RETRY_MS
+        if not passes(error):
+            delay_ms = min(RETRY_MS << min(removal.failures, 8), RETRY_MS_MAX)
+            # Retention by disk usage must not expect this space to be freed soon.
+            self._stop_counting(removal)
+        removal.failures += 1
+        self._wait(removal, delay_ms)
+
+    def _stop_counting(self, removal: _Removal) -> None:
+        self.waiting_bytes -= removal.segment_bytes
+        removal.segment_bytes = 0
 
 
 def _close(segments: Sequence[Segment]) -> None:
@@ -153,6 +176,11 @@ def _remove_files(disk: Disk, paths: list[str], remove_file: RemoveFile) -> None
     for path in paths:
         if disk.exists(path):
             remove_file(path)
+
+
+def _remove_folder(disk: Disk, folder: str, remove_file: RemoveFile) -> None:
+    if disk.exists(folder):  # an operator may have removed it after a failure
+        remove_tree(disk, folder, remove_file)
 
 
 def remove_tree(disk: Disk, folder: str, remove_file: RemoveFile | None = None) -> None:
