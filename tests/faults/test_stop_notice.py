@@ -21,6 +21,7 @@ from kbroker.storage.files.stop_lock import is_stop_locked
 from tests.compat import registry
 from tests.faults.clusters import eventually, metadata, send, values
 from tests.support.broker_certificates import BrokerCertificates
+from tests.support.clients import imported
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
@@ -96,6 +97,34 @@ def idle_kafkajs_producer(folder, cluster, topic):
 def stack():
     with ExitStack() as stack:
         yield stack
+
+
+@pytest.mark.filterwarnings("ignore:(read|open)_text:DeprecationWarning")
+def test_kafka_python_clients_start_during_the_wait(new_cluster, stack):
+    kafka = imported("kafka")
+    cluster = new_cluster(3, UNTIL_SIGNALLED).start()
+    cluster.create_topic("t", len(PARTITIONS))
+    send(cluster, "t", b"order", PARTITIONS)
+    stopping, *others = cluster.brokers
+    servers = [each.bootstrap_servers for each in others]
+
+    def read(group):
+        consumer = kafka.KafkaConsumer(
+            bootstrap_servers=servers, group_id=group, auto_offset_reset="earliest"
+        )
+        stack.callback(consumer.close)
+        consumer.partitions_for_topic("t")  # see docs/reference/client-bugs.md
+        consumer.subscribe(["t"])
+        assert [b"order"] * len(PARTITIONS) == [next(consumer).value for _ in PARTITIONS]
+
+    read("running")
+    begin_stop(stopping)
+    eventually(lambda: all(stopping.id not in leaders_of("t", each) for each in others), "the leaders move")
+
+    for number in range(3):
+        read(f"starting-{number}")
+    with closing(kafka.KafkaAdminClient(bootstrap_servers=servers)) as admin:
+        assert 4 == len(admin.list_groups())
 
 
 def test_kafkajs_clients_follow_a_rolling_restart(new_cluster, stack, tmp_path):

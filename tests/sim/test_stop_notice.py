@@ -92,6 +92,41 @@ def test_a_stopping_broker_stays_in_metadata_and_redirects_its_consumers(sim):
     sim.until(lambda: not sim[0].running, 1)
 
 
+def listed_for(sim, software, at):
+    """Return the brokers in the Metadata response to a client library."""
+    client = sim.new_client(software)
+    sim.wait(client.ask(at, ApiVersionsRequest(client_software_name=software, client_software_version="3.0")))
+    metadata = sim.wait(client.metadata("t", at=at))
+    listed = {each.node_id for each in metadata.brokers}
+    assert metadata.controller_id in listed
+    return listed
+
+
+def test_only_kafka_python_does_not_see_a_stopping_broker_until_it_is_back(sim):
+    begin_wait(sim)
+    sim.run(0.5)
+
+    assert {1, 2} == listed_for(sim, "kafka-python", sim[1]) == listed_for(sim, "kafka-python", sim[2])
+    assert {0, 1, 2} == listed_for(sim, "librdkafka", sim[1])
+
+    sim.stop(sim[0])
+    sim.start(sim[0])
+    sim.until(lambda: 0 in sim[1].node.cluster.state.unfenced)
+    assert {0, 1, 2} == listed_for(sim, "kafka-python", sim[1])
+
+
+def test_kafka_python_sees_a_stopping_broker_while_that_leads_a_partition(sim):
+    sim.wait(sim.client.create_topic("single", replicas=[[0]]))
+    begin_wait(sim)
+    sim.run(0.5)
+    assert {0, 1, 2} == listed_for(sim, "kafka-python", sim[1])
+
+    sim.wait(sim.client.delete_topic("single"))
+    sim.run(0.5)
+
+    assert {1, 2} == listed_for(sim, "kafka-python", sim[1])
+
+
 @pytest.mark.parametrize("acks", [1, -1])
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_no_record_is_lost_or_duplicated_by_the_move_or_by_an_interrupted_wait(sim, acks, end):

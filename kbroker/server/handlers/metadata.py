@@ -37,6 +37,11 @@ from kbroker.server.handlers.topics import auto_create
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
 
+# kafka-python refreshes its metadata at a random listed broker, and a starting consumer crashes if that broker refuses
+# the connection. So a stopping broker is not listed for this client. KafkaJS and @platformatic/kafka have the opposite
+# problem, and crash if their former leader is missing.
+_AVOIDS_STOPPING_BROKERS = "kafka-python"
+
 
 def handle_metadata(services: Services, call: Call, request: MetadataRequest) -> Steps[MetadataResponse]:
     """Metadata: v0-13.
@@ -182,7 +187,10 @@ class _ResponseBuilder:
 
     def of(self, topics: list[MetadataResponseTopic]) -> MetadataResponse:
         """Return a response with the brokers, the controller and `topics`."""
-        state = self._state
+        state, listed = self._state, self._reachable
+        if self._call.software_name == _AVOIDS_STOPPING_BROKERS:
+            stopping = self._services.drained.without_partitions()
+            listed = {id: endpoint for id, endpoint in listed.items() if id not in stopping} or listed
         return MetadataResponse(
             brokers=[
                 MetadataResponseBroker(
@@ -191,10 +199,10 @@ class _ResponseBuilder:
                     port=endpoint.port,
                     rack=state.brokers[broker_id].rack,
                 )
-                for broker_id, endpoint in self._reachable.items()
+                for broker_id, endpoint in listed.items()
             ],
             cluster_id=state.cluster_id,
-            controller_id=_controller(self._services, self._reachable),
+            controller_id=_controller(self._services, listed),
             topics=topics,
             cluster_authorized_operations=(
                 _cluster_operations(self._call)
