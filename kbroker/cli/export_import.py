@@ -63,8 +63,8 @@ async def export(
     """Write a cluster's topics, ACLs and quotas to a file.
 
     FILE [default: stdout] is JSON for `kbroker import` and `kbroker apply`. It has the configs that were set on topics
-    and groups, and the names of SCRAM users, but no passwords, records or offsets. Log in as a super user, because
-    other users may not be authorized to see every topic.
+    and groups, the retention that topics inherit, and the names of SCRAM users, but no passwords, records or offsets.
+    Log in as a super user, because other users may not be authorized to see every topic.
 
     With --prefix, FILE is YAML and contains only the resources with that prefix, such as those of one team. It omits
     schemas, and any section that you are not authorized to read completely.

@@ -57,7 +57,7 @@ class Denied(KafkaError):
 
 
 async def read_defaults(cluster: Cluster, name: str, state: State) -> None:
-    """Store the brokers' default partition count and replication factor in `state`, using a validate-only CreateTopics."""
+    """Store the brokers' defaults for new topics in `state`, using a validate-only CreateTopics."""
     request = _creation([Change(Step.CREATE_TOPIC, Topic(name))], validate_only=True)
     with suppress(TooOld):
         [result] = (await (await cluster.controller()).ask(request, oldest=5)).topics
@@ -67,6 +67,9 @@ async def read_defaults(cluster: Cluster, name: str, state: State) -> None:
                 result.num_partitions,
                 result.replication_factor,
             )
+            state.default_configs = {
+                each.name: each.value for each in result.configs or () if each.value is not None
+            }
 
 
 async def validate(cluster: Cluster, step: Step, changes: Sequence[Change]) -> list[Refusal]:

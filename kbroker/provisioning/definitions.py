@@ -42,12 +42,16 @@ class Topic(msgspec.Struct, frozen=True, omit_defaults=True):
 
     If `partitions` or `replication_factor` is None, a new topic gets the brokers' default and an existing topic is left
     as is.
+
+    `inherited` has the retention configs that the topic inherits from its brokers. In a file, these are the values of the
+    exported cluster, and a plan sets each of them only if the topic would otherwise get a different value.
     """
 
     name: str
     partitions: int | None = None
     replication_factor: int | None = None
     configs: dict[str, str] = {}
+    inherited: dict[str, str] = {}
 
     @property
     def key(self) -> str:

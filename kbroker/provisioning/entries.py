@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.options import BOOLEAN, Option
-from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
 from kbroker.config.units import is_ambiguous, number_of, unit_of, without_units
 from kbroker.provisioning.acl_entries import acls_in, principal_in
 from kbroker.provisioning.budget import Budget
@@ -44,7 +44,7 @@ ENTRIES_MAX = 500_000
 LEVELS = ("NONE", *(each + how for each in ("BACKWARD", "FORWARD", "FULL") for how in ("", "_TRANSITIVE")))
 KEYS = ("format", "prefixes", "principals", *SECTIONS)
 FIELDS = {
-    "topics": ("name", "partitions", "replication_factor", "configs"),
+    "topics": ("name", "partitions", "replication_factor", "configs", "inherited"),
     "groups": ("name", "configs"),
     "quotas": ("entity", "limits"),
     "users": ("name", "password_env", "password_file"),
@@ -196,7 +196,14 @@ def _topic(value: Value) -> Topic:
         partitions.count(PARTITIONS_MAX) if partitions else None,
         replicas.count(REPLICAS_MAX) if replicas else None,
         _configs(fields["configs"], TOPIC_OPTIONS) if "configs" in fields else {},
+        _inherited(fields["inherited"]) if "inherited" in fields else {},
     )
+
+
+def _inherited(value: Value) -> dict[str, str]:
+    if value.mapping():
+        value.fields(RETENTION_CONFIGS)  # rejects any other config
+    return _configs(value, TOPIC_OPTIONS)
 
 
 def _group(value: Value) -> Group:

@@ -8,7 +8,7 @@ from typing import Any
 from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.options import Option
 from kbroker.config.topic_state import MARKS
-from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
 from kbroker.provisioning.acl_entries import LONG_FIELDS, OPERATIONS
 from kbroker.provisioning.definitions import ENTITY_TYPES, FORMAT, LIMITS, PARTITIONS_MAX, REPLICAS_MAX
 from kbroker.provisioning.entries import LEVELS
@@ -56,6 +56,11 @@ def _topic() -> Schema:
         ),
         "replication_factor": _count("Default: the brokers' default.replication.factor.", REPLICAS_MAX),
         "configs": _configs(TOPIC_OPTIONS),
+        "inherited": _configs({name: TOPIC_OPTIONS[name] for name in RETENTION_CONFIGS})
+        | {
+            "description": "Retention configs that are set only if the topic would inherit other values.",
+            "additionalProperties": False,
+        },
     }
     return _object(fields, "name")
 

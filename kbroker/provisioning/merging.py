@@ -104,6 +104,7 @@ def _topic(earlier: Topic, later: Topic) -> Topic:
         later.partitions or earlier.partitions,
         later.replication_factor or earlier.replication_factor,
         earlier.configs | later.configs,
+        earlier.inherited | later.inherited,
     )
 
 

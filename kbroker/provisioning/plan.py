@@ -99,7 +99,7 @@ class _Planner:
         for group in wanted.groups:
             self._group(group, groups.get(group.name, {}))
         topics = {topic.name: topic for topic in present.topics}
-        for topic in map(self._chosen, wanted.topics):
+        for topic in (self._chosen(each, topics.get(each.name)) for each in wanted.topics):
             if topic.name in topics:
                 self._alter_topic(topic, topics[topic.name])
             else:
@@ -374,14 +374,27 @@ class _Planner:
             self._require_altering(group, f"has {pairs(replaced)}")
         self._configure(Step.CONFIGURE_GROUP, group, configs, present)
 
-    def _chosen(self, topic: Topic) -> Topic:
-        configs, brokers = self._unskipped(topic.configs), self._state.brokers
+    def _chosen(self, topic: Topic, present: Topic | None) -> Topic:
+        """Return the topic that the file and the flags ask for. `present` is the cluster's topic, if it exists."""
+        configs = self._unskipped(self._pinned(topic, present) | topic.configs)
+        brokers = self._state.brokers
         replicas = self._choices.replication_factor or topic.replication_factor
         if self._choices.dev:
             replicas = replicas and min(replicas, brokers)
             if (_min_isr(topic) or 0) > brokers and MIN_ISR in configs:
                 configs[MIN_ISR] = str(brokers)
         return replace(topic, configs=configs, replication_factor=replicas)
+
+    def _pinned(self, topic: Topic, present: Topic | None) -> dict[str, str]:
+        """Return the inherited configs of the file's topic that it would not inherit in this cluster."""
+        if present is None:
+            return _lacking(topic.inherited, self._state.default_configs, TOPIC_OPTIONS)
+        pinned = _lacking(topic.inherited, present.inherited, TOPIC_OPTIONS)
+        if not self._choices.alter_existing:
+            # A value that was chosen for this topic is reported as a difference, and does not fail a repeated import.
+            for name in _lacking(pinned, present.configs, TOPIC_OPTIONS).keys() & present.configs:
+                del pinned[name]
+        return pinned
 
     def _create_topic(self, topic: Topic) -> None:
         replicas = topic.replication_factor or self._state.default_replicas

@@ -218,7 +218,8 @@ class Provisioner:
             )
         await logins.try_passwords(cluster, self._passwords.found, state)
         for topic in self._wanted.topics:
-            if topic.name not in state.topic_ids and not (topic.partitions and topic.replication_factor):
+            needs_defaults = topic.inherited or not (topic.partitions and topic.replication_factor)
+            if needs_defaults and topic.name not in state.topic_ids:
                 await applying.read_defaults(cluster, topic.name, state)
                 break
         if self._subjects is not None:

@@ -14,7 +14,7 @@ from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
 from kbroker.client.hidden_topics import undescribable
 from kbroker.config.options import DEAD_LETTER_TOPIC, BadValue
 from kbroker.config.topic_state import MARKS, MIRROR_SOURCE
-from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
@@ -154,7 +154,9 @@ async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> l
             continue
         if config.config_source == _SET_ON_TOPIC:
             topics[name].configs[config.name] = config.value
-        elif only is None and _is_no_default(
+        elif config.name in RETENTION_CONFIGS and TOPIC_OPTIONS[config.name].refusal(config.value) is None:
+            topics[name].inherited[config.name] = config.value
+        elif only is None and is_no_default(
             config.name, config.value, is_set=config.config_source in _SET_ON_BROKER
         ):
             state.inherited[config.name] = config.value
@@ -202,7 +204,7 @@ async def _dead_letter_topics(cluster: Cluster, only: Definitions, state: State)
     }
 
 
-def _is_no_default(name: str, value: str, *, is_set: bool) -> bool:
+def is_no_default(name: str, value: str, *, is_set: bool = True) -> bool:
     """Return whether an inherited topic config differs from kbroker's default. Return `is_set` for an unknown config.
 
     The config source is not reliable, because Kafka reports a value derived from log.retention.hours as a default.

@@ -33,11 +33,13 @@ class State:
     definitions: Definitions = field(default_factory=Definitions)
     # The number of running brokers.
     brokers: int = 0
-    # The brokers' defaults for new topics, fetched only if a new topic omits its partition count or replication factor.
+    # The brokers' defaults for new topics, fetched only if the plan for a new topic depends on them.
     default_partitions: int | None = None
     default_replicas: int | None = None
+    default_configs: dict[str, str] = field(default_factory=dict)
     topic_ids: dict[str, bytes] = field(default_factory=dict)
-    # Topic configs that are inherited from the brokers and differ from kbroker's defaults. Read only for a full export.
+    # Inherited topic configs that differ from kbroker's defaults and are not in `Topic.inherited`. Read only for a full
+    # export.
     inherited: dict[str, str] = field(default_factory=dict)
     # SCRAM iteration counts, by user and mechanism.
     iterations: dict[str, dict[str, int]] = field(default_factory=dict)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from kbroker.client.connection import Connection
 from kbroker.client.errors import ClientError
@@ -29,6 +30,10 @@ OPTIONS = AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "o
 
 def decode(data):
     return files.Files(files.Source(data)).definitions
+
+
+def without_inherited(topics):
+    return [replace(each, inherited={}) for each in topics]
 
 
 def plan_import(wanted, present, choices, *, brokers):
@@ -126,7 +131,7 @@ def test_an_interrupted_import_has_made_denials_first_and_is_completed_by_the_ne
             "collides",
         ),
         ('"replication_factor": 1', '"replication_factor": 3', "pass --replication-factor 1"),
-        ("retention.ms", "message.format.version", "--skip-config"),
+        ('"retention.ms', '"message.format.version', "--skip-config"),
         ("86400000", "1 month", "retention.ms"),
         ("DENY", "FORBID", "Choose from DENY, ALLOW"),
         ("User:guest", "guest", "Use User:guest"),
@@ -184,7 +189,7 @@ def test_an_existing_topic_changes_only_with_the_flag_and_nothing_is_deleted(cli
 
     after = decode(cli("export").out.encode())
     configs = {"retention.ms": "86400000", "segment.ms": "60000"}
-    assert [Topic("orders", 2, 1, configs), Topic("other", 1, 1)] == after.topics
+    assert [Topic("orders", 2, 1, configs), Topic("other", 1, 1)] == without_inherited(after.topics)
     assert allow("READ", "TOPIC", "other", user="bob") in after.acls
 
 
@@ -206,7 +211,8 @@ def test_more_partitions_and_acls_than_one_request_takes_are_imported(cli, impor
 
     imported(encode(wanted))
 
-    assert wanted == decode(cli("export").out.encode())
+    exported = decode(cli("export").out.encode())
+    assert (wanted.topics, wanted.acls) == (without_inherited(exported.topics), exported.acls)
 
 
 @pytest.mark.parametrize("broker", [{"log.retention.hours": "-1"}], indirect=True)
@@ -220,7 +226,7 @@ def test_a_cluster_without_an_authorizer_gets_protected_topics_only_on_request(c
     assert "no authorizer" in cli("export").err
 
 
-@pytest.mark.parametrize("broker", [OPTIONS | {"log.retention.ms": "-1"}], indirect=True)
+@pytest.mark.parametrize("broker", [OPTIONS | {"log.roll.ms": "60000"}], indirect=True)
 def test_an_export_names_inherited_configs_and_leaves_out_throttles_and_internal_topics(cli):
     cli("topic", "create", "orders", "--config", "leader.replication.throttled.replicas=0:7")
     cli("consume", "orders", "--group", "billing", "--stop-at-end")
@@ -228,24 +234,24 @@ def test_an_export_names_inherited_configs_and_leaves_out_throttles_and_internal
 
     done = cli("export")
 
-    assert [{"name": "orders", "partitions": 1, "replication_factor": 1}] == done.json["topics"]
-    assert "retention.ms=-1" in done.err
+    assert [Topic("orders", 1, 1)] == without_inherited(decode(done.out.encode()).topics)
+    assert "segment.ms=60000" in done.err
 
 
 def test_an_export_judges_an_inherited_config_by_its_value_and_not_by_its_label(cli, broker):
     def relabel(request, response):
         for each in (config for result in response.results for config in result.configs):
-            if each.name == "retention.ms":
-                each.value = "2592000000"  # Kafka shows log.retention.hours=720 so, as a default
-            if each.name == "cleanup.policy":
+            if each.name == "segment.ms":
+                each.value = "2592000000"  # Kafka shows log.roll.hours=720 so, as a default
+            if each.name == "compression.type":
                 each.config_source = 4  # the broker's file has the default value
 
     cli("topic", "create", "orders")
     with OtherSource(broker, DescribeConfigsRequest=relabel) as source:
         said = run(source, "export").stderr
 
-    assert "retention.ms=2592000000 from their brokers" in said
-    assert "cleanup.policy" not in said
+    assert "segment.ms=2592000000 from their brokers" in said
+    assert "compression.type" not in said
 
 
 def test_an_import_names_the_acls_that_its_file_lacks():

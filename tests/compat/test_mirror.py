@@ -147,7 +147,7 @@ def test_a_second_attempt_brings_kafkas_later_records_its_compacted_topic_and_it
     source.produce(source.create_topic("t"), *"abcde")
     for group, set_offset in zip(groups, (commit, commit, start_share_group, start_share_group), strict=True):
         set_offset(old, group, 4)
-    assert "retention.ms=2592000000" in run(old, "export").stderr
+    assert '"retention.ms": "2592000000"' in run(old, "export").stdout
     mirror("promote", "--topic", "t")
     source.produce("t", "back at Kafka")
 

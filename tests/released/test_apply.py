@@ -29,8 +29,13 @@ EXPORT = """\
 {
   "format": 1,
   "topics": [
-    {"name": "shop.old", "partitions": 1, "replication_factor": 1},
-    {"name": "shop.orders", "partitions": 2, "replication_factor": 1, "configs": {"retention.ms": "604800000"}}
+    {"name": "shop.old", "partitions": 1, "replication_factor": 1, \
+"inherited": {"cleanup.policy": "delete", "delete.retention.ms": "86400000", \
+"max.compaction.lag.ms": "9223372036854775807", "min.compaction.lag.ms": "0", "retention.bytes": "-1", \
+"retention.ms": "604800000"}},
+    {"name": "shop.orders", "partitions": 2, "replication_factor": 1, "configs": {"retention.ms": "604800000"}, \
+"inherited": {"cleanup.policy": "delete", "delete.retention.ms": "86400000", \
+"max.compaction.lag.ms": "9223372036854775807", "min.compaction.lag.ms": "0", "retention.bytes": "-1"}}
   ],
   "acls": [
     {"principal": "User:shop.web", "host": "*", "permission": "ALLOW", "operation": "WRITE", \
