@@ -100,6 +100,7 @@ def test_a_failed_send_is_continued_without_the_refused_record(page, broker, top
     page.get_by_role("button", name="Send 3 records").click()
     expect(page.get_by_role("heading", level=1)).to_contain_text("Sent 1 of 3 records")
 
+    page.reload()
     page.get_by_role("button", name="Continue without the refused record").click()
 
     expect(page.locator(".note.ok")).to_contain_text("In total, 2 sent and 1 skipped.")
