@@ -61,12 +61,16 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded, peer_kind)
         anne.get_by_role("textbox", name="Value", exact=True).fill("for anne alone")
         anne.get_by_role("button", name="Send the record").click()
         expect(anne.locator(".value")).to_have_text("for anne alone")
-        anne.goto("/topics/annes/delete")
-        anne.get_by_role("button", name="Delete the topic").click()
-        expect(anne.get_by_role("alert")).to_contain_text("kbroker acl allow")
-        anne.goto("/topics/annes/empty")
-        anne.get_by_role("button", name="Delete all records").click()
-        expect(anne.get_by_role("alert")).to_contain_text("kbroker acl allow")
+        for path in ("/topics/annes/delete", "/topics/annes/empty"):
+            assert 403 == anne.goto(path).status
+            expect(anne.locator(".command")).to_contain_text(
+                "kbroker acl allow User:anne delete --topic annes -b "
+            )
+        anne.goto("/acls")
+        anne.get_by_label("User").fill("anne")
+        anne.get_by_label("Topic", exact=True).fill("annes")
+        anne.get_by_role("button", name="Filter").click()
+        expect(anne.locator("tbody td:nth-child(3)")).to_have_text(["read", "write"])
         anne.goto("/acls?q=bob")
         expect(anne.locator("tbody td:nth-child(4)")).to_have_text(["topic", "group"])
         anne.get_by_role("link", name="Resource type").click()
@@ -94,7 +98,9 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded, peer_kind)
         if peer_kind != "kafka":  # Kafka has no request that lists clients
             assert 403 == bob.goto("/clients").status
             assert "for anne alone" not in bob.content()
-            expect(bob.locator(".command")).to_contain_text("kbroker acl allow bob describe --cluster -b ")
+            expect(bob.locator(".command")).to_contain_text(
+                "kbroker acl allow User:bob describe --cluster -b "
+            )
         bob.get_by_role("button", name="Log out").click()
         expect(bob.get_by_role("heading")).to_have_text("Log in")
 

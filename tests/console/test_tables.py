@@ -150,24 +150,26 @@ def test_emptying_a_mirrors_copy_names_the_promotion(broker, visitor):
     mark = MirrorMark(TopicState.FOLLOWING, "old", "A" * 22, "")
     broker.create_topic("copied", config={MIRROR_SOURCE: str(mark)})
 
-    page = visitor.submit("/topics/copied/empty", confirmed=1)
+    page = visitor.get("/topics/copied/empty")
 
     broker.delete_topic("copied")
-    assert (400, True) == (page.status, "read-only copy. Promote it before you empty it" in page.text)
+    assert (400, True) == (page.status, "read-only copy. Promote the topic before you delete" in page.text)
 
 
 def test_emptying_a_compacted_topic_names_the_fix(broker, visitor, topic, send):
     visitor.submit(f"/topics/{topic}/configure", config="cleanup.policy", value="compact", confirmed=1)
     send(b"v", key=b"k")
 
-    page = visitor.submit(f"/topics/{topic}/empty", confirmed=1)
-
-    assert (400, True) == (page.status, "Add delete to its cleanup.policy" in page.text)
+    for page in visitor.get(f"/topics/{topic}/empty"), visitor.submit(f"/topics/{topic}/empty", confirmed=1):
+        assert (400, True) == (page.status, "Add delete to its cleanup.policy" in page.text)
     assert 1 == len(broker.records(topic))
 
 
 def test_an_internal_topic_is_not_emptied(clerk):
-    assert "cannot be emptied" in clerk.submit("/topics/__consumer_offsets/empty", confirmed=1).text
+    assert (
+        "the brokers store group or transaction state"
+        in clerk.submit("/topics/__consumer_offsets/empty", confirmed=1).text
+    )
 
 
 def test_every_config_has_its_explanation(visitor, topic):

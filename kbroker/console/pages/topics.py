@@ -9,19 +9,20 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from kbroker.client import admin, maintenance
+from kbroker.client import admin, deletions, maintenance
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
 from kbroker.client.consequences import ProposedChange, consequences_of
-from kbroker.client.errors import ClientError, Unreachable, raise_error
+from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.partial_changes import PartlyApplied
 from kbroker.client.rates import Rate, take_samples
 from kbroker.client.tiers import tiers_of
-from kbroker.client.topics import has_tiers, id_of, mirroring_of, partitions_of, topic_state
+from kbroker.client.topics import has_tiers, id_of, mirroring_of, partitions_of
 from kbroker.config.hints import with_cure
 from kbroker.config.units import with_amount, without_units
-from kbroker.console.display import address, sentence
+from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Missing, Page
 from kbroker.console.tables import Keys, Order, config_rank
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import KafkaError
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.sizes import counted
 
@@ -184,7 +185,7 @@ async def partitions(page: Page) -> Response:
 
 async def add_partitions(page: Page) -> Response:
     """Ask for confirmation, and then add partitions to a topic."""
-    name, before = page.name, len((await page.cluster.topic(page.name)).partitions)
+    name, before = page.name, len((await page.topic()).partitions)
     count = page.integer("partitions", before + 1, INT32_MAX) or before + 1
     command = page.commands.of("topic alter", name, "--partitions", str(count))
     back = address("topics", name, "partitions")
@@ -222,6 +223,8 @@ async def configure(page: Page) -> Response:
     command, back = page.commands.of("topic alter", name, *options), address("topics", name, "configs")
     if page.is_post:
         with page.attempt():
+            await page.topic()
+            page.shows(config.value)
             await _alter(page, setting, [] if setting else [key], validate_only=not page.is_confirmed)
             if page.is_confirmed:
                 return page.done(back, f"Changed {key} of {name}.", command)
@@ -229,7 +232,7 @@ async def configure(page: Page) -> Response:
             present = "hidden" if config.is_sensitive else with_amount(key, config.value or "empty")
             return page.confirm(
                 question=f"Set {key} of {name} to {new}?" if new else f"Reset {key} of {name}?",
-                consequence=f"The current value is {present}. The change takes effect immediately.",
+                consequence=f"The current value is {present}.",
                 warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, {key: setting.get(key)})),
                 button="Change the config",
                 command=command,
@@ -242,7 +245,7 @@ async def configure(page: Page) -> Response:
 
 async def _warnings(page: Page, change: ProposedChange) -> list[str]:
     found = await consequences_of(page.cluster, [change], commands=page.commands.for_messages)
-    return [sentence(each[0].upper() + each[1:]) for each in found.messages]
+    return found.messages
 
 
 async def _alter(page: Page, setting: dict[str, str], deleting: list[str], *, validate_only: bool) -> None:
@@ -260,32 +263,27 @@ async def _alter(page: Page, setting: dict[str, str], deleting: list[str], *, va
 
 
 async def empty(page: Page) -> Response:
-    """Ask for confirmation, and then delete all records of a topic."""
-    name, topic = page.name, await page.cluster.topic(page.name)
+    """Ask for confirmation, and then delete all records of a topic, including those that have arrived since."""
+    name, topic = page.name, await page.topic()
     command, back = page.commands.of("topic delete-records", name, "--before", "end"), address("topics", name)
-    if topic.is_internal:
-        raise ClientError(
-            f"{name} cannot be emptied, because the brokers store group or transaction state in it"
-        )
-    if (await topic_state(page.cluster, name)).is_mirrored:
-        words = f"{name} is a mirror's read-only copy. Promote it before you empty it"
-        raise KafkaError(ErrorCode.POLICY_VIOLATION, words)
+    await deletions.check_record_deletion(page.cluster, name)
     places = [(name, part.partition_index) for part in topic.partitions]
-    ends = await admin.known_offsets(page.cluster, places, admin.LATEST)
+    starts = await admin.known_offsets(page.cluster, places, admin.EARLIEST)
+    ends = await admin.known_offsets(page.cluster, starts, admin.LATEST)
     if missing := sorted(index for _, index in set(places) - ends.keys()):
         words = f"no record was deleted: partition {missing[0]} of {name} has no reachable leader"
         raise Unreachable(f"{words}. Try again when the overview shows the partition as healthy")
+    cuts = {place[1]: range(starts[place], end) for place, end in ends.items()}
     if page.is_confirmed:
-        results = await maintenance.delete_records(
-            page.cluster, name, {index: end for (_, index), end in ends.items()}
-        )
-        _raise_refusal(name, results)
+        before = {index: cut.stop for index, cut in cuts.items()}
+        _raise_refusal(name, await maintenance.delete_records(page.cluster, name, before))
         return page.done(back, f"Emptied {name}.", command)
     return page.confirm(
         question=f"Empty {name}?",
-        consequence=f"All records in its {counted(len(places), 'partition')} will be permanently deleted, including "
-        "unread records. The topic keeps its configs, and new records continue from its current end "
-        "offsets.",
+        consequence=f"All records in its {counted(len(places), 'partition')} will be permanently deleted. It has about "
+        f"{counted(sum(map(len, cuts.values())), 'record')} now. The topic keeps its configs, and new records "
+        "continue from its current end offsets.",
+        warnings=await deletions.record_deletion_warnings(page.cluster, name, cuts),
         button="Delete all records",
         command=command,
         back=back,
@@ -297,29 +295,28 @@ def _raise_refusal(name: str, results: Mapping[int, int | KafkaError]) -> None:
     errors = [each for each in results.values() if isinstance(each, KafkaError)]
     if not errors:
         return
-    code, words = errors[0].code, errors[0].message
-    if code == ErrorCode.POLICY_VIOLATION:
-        words = (
-            f"{name} cannot be emptied, probably because it is a compact-only topic. Add delete to its "
-            "cleanup.policy under Configs, and try again"
+    error = deletions.explained_refusal(name, errors[0])
+    if emptied := len(results) - len(errors):
+        raise PartlyApplied(
+            error.code, f"only {emptied} of {len(results)} partitions were emptied: {error.message}"
         )
-        words += ". It is also possible that a mirror or a restore is still writing to the topic"
-    if len(errors) < len(results):
-        words = f"only {len(results) - len(errors)} of {len(results)} partitions were emptied: {words}"
-    raise KafkaError(code, words)
+    raise error
 
 
 async def delete(page: Page) -> Response:
     """Ask for confirmation, and then delete a topic."""
-    name, topic = page.name, await page.cluster.topic(page.name)
+    name, topic = page.name, await page.topic()
     command = page.commands.of("topic delete", name)
     if page.is_confirmed:
-        raise_error((await admin.delete_topics(page.cluster, [name]))[0])
+        if error := (await admin.delete_described_topics(page.cluster, [topic]))[name]:
+            raise error
         return page.done(address("topics"), f"Deleted {name}.", command)
+    if obstacle := (await deletions.check_topic_deletion(page.cluster, [name])).get(name):
+        raise obstacle
     return page.confirm(
         question=f"Delete {name}?",
-        consequence=f"All records in its {counted(len(topic.partitions), 'partition')} will be permanently deleted."
-        + " The brokers store group offsets or transaction state in this topic." * topic.is_internal,
+        consequence=f"All records in its {counted(len(topic.partitions), 'partition')} will be permanently deleted.",
+        warnings=await deletions.topic_deletion_warnings(page.cluster, [topic]),
         button="Delete the topic",
         command=command,
         back=address("topics", name),

@@ -1,0 +1,177 @@
+"""A form takes effect once. tests/browser/test_repeated_forms.py submits every form; these tests cover the rules."""
+
+import html
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from kbroker.console import submissions
+from kbroker.console.submissions import Change, Done, Failed, Repeat, Submissions
+from kbroker.testing import FaultyBroker
+from tests.support.console import PATIENT, Visitor, commit, console, hidden_fields
+
+HELD = "Nothing was done this time"
+
+
+@pytest.fixture(scope="module")
+def faulty():
+    with FaultyBroker() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def impatient(faulty):
+    """A visitor of a console that does not retry after a lost connection."""
+    with console(faulty.bootstrap_servers, limits=PATIENT | {"console.clusters:RETRY_SECONDS": 0}) as running:
+        yield Visitor.with_link(running.link)
+
+
+def again_in(page):
+    """Return the address and the fields of the "Do it again" form."""
+    note = re.search(rb'id="repeat".*?</form>', page.body, re.S)[0]
+    return html.unescape(re.search(r'action="([^"]*)"', note.decode())[1]), hidden_fields(
+        page._replace(body=note)
+    )
+
+
+def test_a_repeat_shows_the_first_result_and_its_time_and_do_it_again_takes_effect_once(
+    broker, visitor, topic
+):
+    first, second = (
+        visitor.follow(visitor.submit(f"/topics/{topic}/produce", value='a\r\n"<b>')) for _ in range(2)
+    )
+
+    assert (False, True) == (HELD in first.text, f"Sent a record to partition 0 of {topic}" in second.text)
+    assert re.search(rf"{HELD}\. You already made this change at 20[-\d]+ [:\d]+ UTC, \d+ s ago", second.text)
+    assert 1 == len(broker.records(topic))
+
+    path, fields = again_in(second)
+    pages = [visitor.follow(visitor.post(path, **fields)) for _ in range(2)]
+
+    assert [False, True] == [HELD in page.text for page in pages]
+    assert [b'a\n"<b>'] * 2 == [each.value for each in broker.records(topic)]
+
+
+def test_only_the_latest_change_is_held_back(visitor, topic):
+    for value in "1d", "7d", "1d":
+        path = f"/topics/{topic}/configure"
+        question = visitor.submit(path, config="retention.ms", value=value)
+        page = visitor.follow(visitor.post(path, **hidden_fields(question), confirmed=1))
+
+    assert (False, True) == (HELD in page.text, "86400000 1 d" in page.text)
+
+
+def test_a_rejected_form_can_be_submitted_again_and_does_not_replace_the_latest_change(
+    broker, visitor, topic
+):
+    visitor.submit(f"/topics/{topic}/produce", value="x")
+    taken = broker.create_topic(f"{topic}-taken")
+    assert 400 == visitor.submit("/new-topic", topic=taken).status
+    assert HELD in visitor.follow(visitor.submit(f"/topics/{topic}/produce", value="x")).text
+    broker.delete_topic(taken)
+
+    assert HELD not in visitor.follow(visitor.submit("/new-topic", topic=taken)).text
+    assert taken in broker.topics()
+
+
+def test_browsers_that_share_the_token_are_told_apart(broker, running, topic):
+    for _ in range(2):
+        Visitor.with_link(running.link).submit(f"/topics/{topic}/produce", value="x")
+
+    assert 2 == len(broker.records(topic))
+
+
+def test_a_shift_that_is_previewed_again_after_back_is_held_back(broker, visitor, topic, send):
+    send(b"a", b"b", b"c")
+    commit(broker.bootstrap_servers, topic, topic, 0)
+    path = f"/groups/{topic}/reset"
+
+    for _ in range(2):
+        page = visitor.follow(visitor.post(path, **hidden_fields(visitor.get(path, by=1)), confirmed=1))
+
+    assert (True, True) == (HELD in page.text, f"{topic}-0 1 3 2" in page.text)
+
+
+def test_a_recreated_topic_is_deleted_by_a_new_confirmation(broker, visitor, topic):
+    path = f"/topics/{topic}/delete"
+    visitor.post(path, **hidden_fields(visitor.get(path)), confirmed=1)
+    broker.create_topic(topic)
+
+    visitor.post(path, **hidden_fields(visitor.get(path)), confirmed=1)
+
+    assert topic not in broker.topics()
+
+
+def test_a_page_that_refreshes_itself_leaves_the_notice_to_the_tab_that_made_the_change(visitor, topic):
+    done = visitor.submit(f"/topics/{topic}/produce", value="x")
+    visitor.get("/topics", {"Sec-Fetch-Dest": "empty"})
+
+    assert "Sent a record" in visitor.follow(done).text
+
+
+@pytest.mark.slow
+def test_a_second_click_waits_for_the_first(faulty, impatient):
+    topic = faulty.create_topic("slow")
+    faulty.delay("Produce", 1, topic=topic)
+
+    with ThreadPoolExecutor() as pool:
+        first = pool.submit(impatient.submit, f"/topics/{topic}/produce", value="x")
+        faulty.wait_for_records(topic, 1)
+        second = impatient.submit(f"/topics/{topic}/produce", value="x")
+
+    assert (303, 303, 1) == (first.result().status, second.status, len(faulty.records(topic)))
+
+
+@pytest.mark.slow
+def test_a_change_with_an_unknown_outcome_is_repeated_only_on_request(faulty, impatient):
+    topic = faulty.create_topic("unknown")
+    faulty.lose_response("Produce", topic=topic)
+
+    first, second = (impatient.submit(f"/topics/{topic}/produce", value="x") for _ in range(2))
+
+    assert (503, 503, 1) == (first.status, second.status, len(faulty.records(topic)))
+    assert "The change may have been made" in first.text
+    assert f"{HELD}. You already submitted this form" in second.text
+    path, fields = again_in(second)
+    impatient.follow(impatient.post(path, **fields))
+    assert 2 == len(faulty.records(topic))
+
+
+@pytest.mark.slow
+def test_a_send_that_failed_halfway_is_not_restarted_by_a_reload_or_by_back(
+    broker, running, visitor, topic, send
+):
+    send(b"small", b"x" * 200_000, b"last")
+    target = broker.create_topic(f"{topic}-narrow", config={"max.message.bytes": 100_000})
+    path = f"/topics/{topic}/send"
+    form = hidden_fields(visitor.get(path)) | {"topic": target}
+    failed = visitor.post(path, **form)
+
+    reloaded = visitor.post(path, **form)
+    assert (True, True) == (HELD in reloaded.text, "Sent 1 of 3 records" in reloaded.text)
+    # The record is still too large. That rejection is not remembered, so the form works once the cause is fixed.
+    assert HELD not in visitor.post(path, **hidden_fields(failed)).text
+    configurer = Visitor.with_link(running.link)
+    configurer.submit(f"/topics/{target}/configure", config="max.message.bytes", value="1MiB", confirmed=1)
+    assert HELD not in visitor.follow(visitor.post(path, **hidden_fields(failed))).text
+
+    assert HELD in visitor.follow(visitor.post(path, **form)).text
+    assert [5, 200_000, 4] == [len(each.value) for each in broker.records(target)]
+
+
+def test_the_browsers_that_were_idle_the_longest_are_forgotten_at_either_limit(monkeypatch):
+    monkeypatch.setattr(submissions, "BROWSERS_MAX", 3)
+    monkeypatch.setattr(submissions, "KEPT_BYTES_MAX", 15_000)
+    kept, small = Submissions(), Change(["digest"], 0, Done("/", "Done.", "kbroker"))
+
+    def remembered():
+        return "".join(browser for browser in "abcdef" if kept.latest(browser))
+
+    for browser in "abcad":
+        kept.remember(browser, small)
+    assert "acd" == remembered()
+
+    kept.remember("e", Change(["digest"], 0, Failed(503, b"x" * 10_000)))
+    kept.remember("f", Change(["digest"], 0, small.outcome, repeat=Repeat("/", {"value": "x" * 10_000})))
+    assert "f" == remembered()
