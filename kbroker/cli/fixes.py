@@ -108,6 +108,10 @@ def fix_of(error: BaseException, invocation: Invocation | None = None) -> str:
         detail = error.detail
         if error.cause is Cause.PARTITION_MISSING:
             detail = line("topic alter", detail, options=["--partitions", "N"])
+            if invocation.arguments.get("form") == "json" and invocation.arguments.get("partition") is None:
+                return (
+                    f"to partition the records by key, pass --repartition. To add partitions, run `{detail}`"
+                )
         elif error.cause is Cause.SUBJECT_MISSING:
             detail = line("schema list", options=_registry_options(invocation))
         elif error.cause is Cause.SUBJECT_VERSION_MISSING:

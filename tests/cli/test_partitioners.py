@@ -171,3 +171,10 @@ def test_without_the_right_to_read_nothing_is_checked_or_denied(cli, tmp_path, m
 )
 def test_a_partitioner_that_cannot_apply_is_refused(cli, topic, options, words):
     assert words in cli("produce", topic, *options, code=2).err
+
+
+@pytest.mark.parametrize(("options", "is_proposed"), [((), True), (("-p", 9), False)])
+def test_json_for_a_missing_partition_gets_the_advice_to_repartition(cli, topic, options, is_proposed):
+    failed = cli("produce", topic, "-i", "json", *options, stdin=b'{"value": "v", "partition": 9}', code=1)
+
+    assert (is_proposed, True) == ("--repartition" in failed.err, "--partitions N" in failed.err)
