@@ -10,7 +10,7 @@ import click
 
 from kbroker.cli import positions
 from kbroker.cli.arguments import complete_groups, complete_topics
-from kbroker.cli.common import Session, refuse_dashes, remote
+from kbroker.cli.common import Failure, Session, refuse_dashes, remote
 from kbroker.cli.help_layout import Command
 from kbroker.cli.output import printable
 from kbroker.cli.registry_option import is_typed, registry_of, registry_option
@@ -90,9 +90,8 @@ def _header_conditions(
 @click.option(
     "--isolation",
     type=click.Choice(list(LEVELS)),
-    default="read_uncommitted",
-    show_default=True,
-    help="The isolation level. read_committed skips aborted transactions and waits for open ones.",
+    help="The isolation level. read_committed skips aborted transactions and waits for open ones, but with "
+    "--stop-at-end for at most ten seconds [default: read_committed].",
 )
 @click.option(
     "-k",
@@ -178,7 +177,7 @@ async def consume(
     max_records: int | None,
     stop_at_end: bool,
     group: str | None,
-    isolation: str,
+    isolation: str | None,
     keys: tuple[str, ...],
     headers: list[tuple[str, str | None]],
     values: tuple[str, ...],
@@ -193,8 +192,8 @@ async def consume(
 ) -> None:
     """Consume records from topics and print them.
 
-    By default it prints each value as a line, starting at the earliest offset, and waits for new records until
-    Ctrl-C. It commits offsets only with --group.
+    By default it prints each committed value as a line, starting at the earliest offset, and waits for new records
+    until Ctrl-C. It commits offsets only with --group.
 
     A record is printed if it passes all filters. A group's offsets also move past records that are filtered out.
 
@@ -277,7 +276,7 @@ async def consume(
             cluster,
             printing,
             max_records=max_records,
-            isolation=LEVELS[isolation],
+            isolation=None if isolation is None else LEVELS[isolation],
             until=until,
             decoding=decoding,
             search=search,
@@ -288,6 +287,14 @@ async def consume(
             await read_as_member(reader, group, sorted(set(topics)), where, stop_at_end=stop_at_end)
         else:
             await (read_to_ends if stop_at_end else follow)(reader, chosen, where or BEGINNING)
+        if reader.held:
+            from kbroker.cli.records.held import held_text
+
+            words = printable(held_text(cluster, reader.held))
+            # A group's next run reads the remaining records, and a user who chose the level expects it to end here.
+            if group is None and isolation is None:
+                raise Failure(words)
+            click.echo(f"warning: {words}", err=True)
 
 
 async def _partitions_of(cluster: Cluster, topic: str, wanted: tuple[int, ...]) -> list[Place]:

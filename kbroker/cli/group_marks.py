@@ -97,7 +97,16 @@ def trend_in_words(group: GroupStanding, rate: float | None) -> str:
 
 def _consume_command(each: Standing, commands: ClusterCommands) -> str:
     offset = each.unread.offset if each.unread else each.progress.committed
-    options = ["--partition", str(each.place[1]), "--from", str(offset), "-n", "1"]
+    options = [
+        "--partition",
+        str(each.place[1]),
+        "--from",
+        str(offset),
+        "-n",
+        "1",
+        "--isolation",
+        "read_uncommitted",
+    ]
     return commands.line("consume", each.place[0], options=options)
 
 

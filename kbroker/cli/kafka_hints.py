@@ -23,7 +23,7 @@ _NEEDLESS = "This option is not needed, so you can omit it"
 _LISTS = "Use `kbroker topic list`, `kbroker topic describe TOPIC` or `kbroker cluster status`"
 _OFFSETS = (
     "To print the offset for a timestamp, run `kbroker consume TOPIC -p 0 --from @MILLISECONDS -e -n 1 "
-    "-f '%o\\n'`"
+    "--isolation read_uncommitted -f '%o\\n'`"
 )
 
 # Hints for unknown options that apply to every subcommand that connects to a cluster.
@@ -85,7 +85,7 @@ ELSEWHERE = {
         "--since": _TIMES,
         "--offset-reset": "Use --from to set the start position",
         "--tail": "Use --from -N to start N records before the end",
-        "--isolation-level": "Use --isolation read_committed",
+        "--isolation-level": "Use --isolation read_committed, which is the default, or --isolation read_uncommitted",
         "-D": "Use -f '%s;' to end each record with a semicolon",
         "-O": "Use -f '%o %s\\n' to print offsets",
         "-Z": "Use -o json to print tombstones as null",

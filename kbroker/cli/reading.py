@@ -1,4 +1,9 @@
-"""The read loop of `kbroker consume` and of the console consumer clone, with or without a consumer group."""
+"""The read loop of `kbroker consume` and of the console consumer clone, with or without a consumer group.
+
+A read that stops at the end covers the offsets that existed when it began. Under read_committed, an open transaction can
+hold some of them back. The reader first prints everything else, then waits a limited time for the transactions, and
+leaves the partitions that are still held back in `Reader.held`.
+"""
 
 from __future__ import annotations
 
@@ -19,22 +24,27 @@ from kbroker.client.batches import Damaged, body_of, records_and_damage
 from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import Chunk, Consumer, Gap, name_of, unreadable_text
 from kbroker.client.errors import ClientError
-from kbroker.client.isolation import READ_UNCOMMITTED
+from kbroker.client.isolation import LEVELS, READ_COMMITTED
 from kbroker.client.membership import Member, Rebalance
 from kbroker.client.position_text import mistaken_end
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of
-from kbroker.client.tasks import until_one_ends
+from kbroker.client.tasks import all_of, until_one_ends
 from kbroker.protocol.records import Record, RecordBatch
 from kbroker.sizes import counted
 
 if TYPE_CHECKING:
     from kbroker.cli.records.decoding import Decoding
+    from kbroker.client.open_transactions import Hold
     from kbroker.client.record_search import Search
 
 # The interval between offset commits, which is the default of Kafka's auto.commit.interval.ms.
 COMMIT_EVERY_SECONDS = 5.0
 # The interval between checks whether a partition without a leader is available again.
 ASK_AGAIN_SECONDS = 1.0
+# The longest wait for open transactions that hold back records, and the interval between checks whether they have ended.
+TRANSACTION_SECONDS_MAX, TRANSACTION_CHECK_SECONDS = 10.0, 0.1
+# A wait that lasts longer than this is announced on a terminal.
+QUIET_SECONDS = 1.0
 
 
 class Reader:
@@ -46,14 +56,20 @@ class Reader:
         sink: Sink,
         *,
         max_records: int | None,
-        isolation: int = READ_UNCOMMITTED,
+        isolation: int | None = None,
         progress: bool = True,
         until: Position | None = None,
         decoding: Decoding | None = None,
         search: Search | None = None,
     ) -> None:
+        """`isolation` is None if the user chose no level, which means read_committed."""
         self.cluster = cluster
-        self._isolation, self._until = isolation, until
+        self._isolation, self._until = READ_COMMITTED if isolation is None else isolation, until
+        self._isolation_option = next(
+            (["--isolation", name] for name, level in LEVELS.items() if level == isolation), []
+        )
+        # The partitions that open transactions kept from being read to their end.
+        self.held: dict[Place, Hold] = {}
         # The number of records still to write, or None for no limit.
         self.left = max_records
         # The next offset to read in each partition. A group member commits these offsets.
@@ -68,16 +84,53 @@ class Reader:
         """Return the offset of a position in each partition, as this reader's isolation level sees it."""
         return await offsets_of(self.cluster, places, where, isolation=self._isolation)
 
-    async def ends_of(self, places: list[Place]) -> dict[Place, int]:
-        """Return each partition's stop offset: its current end offset, or the --until position if that is earlier."""
-        ends = await self.offsets_of(places, END)
-        limits = ends if self._until is None else await self.offsets_of(places, self._until)
-        return {place: min(end, limits[place]) for place, end in ends.items()}
+    async def read_stored(self, starts: Mapping[Place, int], ends: Mapping[Place, int]) -> dict[Place, int]:
+        """Read as far as possible without waiting, and return each partition's stop offset for `read_held`.
+
+        `ends` has the high watermarks. A partition stops at its end, or at the --until position if that is earlier.
+        """
+        readable = await self.offsets_of(list(starts), END)
+        stops = {place: max(end, ends[place]) for place, end in readable.items()}
+        if self._until is not None:
+            limits = await offsets_of(self.cluster, starts, self._until)
+            stops = {place: min(stop, limits[place]) for place, stop in stops.items()}
+        await self.read(starts, {place: min(stop, readable[place]) for place, stop in stops.items()})
+        return stops
+
+    async def read_held(self, stops: Mapping[Place, int]) -> None:
+        """Read up to `stops` as open transactions end, for at most TRANSACTION_SECONDS_MAX. Then set `held`."""
+        now = asyncio.get_running_loop().time
+        began, is_announced = now(), not sys.stderr.isatty()
+        while (stops := self._unread(stops)) and now() - began < TRANSACTION_SECONDS_MAX:
+            if not is_announced and now() - began > QUIET_SECONDS:
+                click.echo(f"waiting up to {TRANSACTION_SECONDS_MAX:g} s for open transactions", err=True)
+                is_announced = True
+            await asyncio.sleep(TRANSACTION_CHECK_SECONDS)
+            await self._read_released(stops)
+        if stops:
+            from kbroker.client.open_transactions import Hold, holds
+
+            named = await holds(self.cluster, stops)
+            await self._read_released(stops)  # a transaction may have ended during that lookup
+            self.held = {
+                place: Hold(self.written[place], named[place].transaction if place in named else None)
+                for place in self._unread(stops)
+            }
+
+    def _unread(self, stops: Mapping[Place, int]) -> dict[Place, int]:
+        return {place: stop for place, stop in stops.items() if self.left != 0 and self.written[place] < stop}
+
+    async def _read_released(self, stops: Mapping[Place, int]) -> None:
+        readable = await self.offsets_of(list(stops), END)
+        await self.read(
+            {place: self.written[place] for place in stops},
+            {place: min(stop, readable[place]) for place, stop in stops.items()},
+        )
 
     async def read(self, starts: Mapping[Place, int], ends: Mapping[Place, int] | None) -> None:
         """Read from the offsets in `starts` up to those in `ends`, or indefinitely if `ends` is None."""
         open_places = {place for place in starts if ends is None or starts[place] < ends[place]}
-        self.written = dict(starts)
+        self.written.update(starts)
 
         def fail_unless_past_end(place: Place, offset: int) -> None:
             if ends is None or offset < ends[place]:
@@ -164,7 +217,9 @@ class Reader:
         if damage is not None and self.left != 0:
             (topic, partition), after = chunk.place, damage.offsets.stop
             resuming = self.cluster.commands.line(
-                "consume", topic, options=["-p", str(partition), "--from", str(after)]
+                "consume",
+                topic,
+                options=["-p", str(partition), "--from", str(after), *self._isolation_option],
             )
             raise ClientError(
                 f"{name_of(chunk.place)}: {damage}. To continue after the damage, run `{resuming}`. "
@@ -225,14 +280,13 @@ async def check_until(cluster: Cluster, places: list[Place], until: Position) ->
 async def read_to_ends(reader: Reader, chosen: list[Place], where: Position) -> None:
     """Read the partitions up to their end offsets, leaving unavailable ones for last because they may fail."""
     answering = await known_offsets(reader.cluster, chosen, LATEST)
-    await _read_stored(reader, [each for each in chosen if each in answering], where)
+    starts = await _offsets_at(reader, [each for each in chosen if each in answering], where)
+    stops = await reader.read_stored(starts, answering)
     if (missing := [each for each in chosen if each not in answering]) and reader.left != 0:
         _report_waiting(missing)
-        await _read_stored(reader, missing, where)
-
-
-async def _read_stored(reader: Reader, places: list[Place], where: Position) -> None:
-    await reader.read(await _offsets_at(reader, places, where), await reader.ends_of(places))
+        starts = await _offsets_at(reader, missing, where)
+        stops |= await reader.read_stored(starts, await offsets_of(reader.cluster, missing, END))
+    await reader.read_held(stops)
 
 
 async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
@@ -281,17 +335,23 @@ async def read_as_member(
     async with Member(cluster, group, topics) as member:
         while True:
             assignment = await member.join()
-            known = await groups.committed(cluster, group, assignment) if assignment else {}
-            committed = {place: each.offset for place, each in known.items()}
+            committed, ends = await all_of(
+                [
+                    _committed(cluster, group, assignment),
+                    offsets_of(cluster, assignment if stop_at_end else [], END),
+                ]
+            )
             starts = await _starts(reader, assignment, committed, where)
-            ends = None
-            if stop_at_end:
-                ends = await reader.ends_of(assignment)
             try:
-                await _read_generation(reader, member, starts, ends, committed)
+                await _read_generation(reader, member, starts, ends if stop_at_end else None, committed)
             except Rebalance:
                 continue
             return
+
+
+async def _committed(cluster: Cluster, group: str, assignment: list[Place]) -> dict[Place, int]:
+    known = await groups.committed(cluster, group, assignment) if assignment else {}
+    return {place: each.offset for place, each in known.items()}
 
 
 async def _starts(
@@ -328,9 +388,11 @@ async def _read_generation(
             await commit()
 
     async def read() -> None:
-        if starts:
-            await reader.read(starts, ends)
-        elif ends is None:
+        if ends is not None:
+            await reader.read_held(await reader.read_stored(starts, ends))
+        elif starts:
+            await reader.read(starts, None)
+        else:
             await asyncio.Event().wait()  # no partitions are assigned, so wait for a rebalance
 
     reading = asyncio.create_task(read(), name="reading")

@@ -13,13 +13,13 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Set
 from math import inf
 from typing import NamedTuple
 
-from kbroker.client.admin import EARLIEST, Place, offsets_at
+from kbroker.client.admin import EARLIEST, LATEST, Place, offsets_at
 from kbroker.client.cluster import PAUSE_SECONDS_MAX, Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import ClientError, Disconnected, Unreachable
 from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
 from kbroker.client.fetching import WAIT_MS, fetch
-from kbroker.client.isolation import READ_UNCOMMITTED
+from kbroker.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from kbroker.client.tasks import until_one_ends
 from kbroker.client.tiers import may_be_remote
 from kbroker.errors import ErrorCode, KafkaError
@@ -72,9 +72,9 @@ class _Answer:
 class Consumer:
     """Reads partitions from the given offsets until the caller stops iterating.
 
-    `on_stall` is called with a message, once per offset, if tiered records do not arrive. `on_unreadable` is called
-    with the partition and the offset if the leader keeps failing to read its own log there. Reading continues unless the
-    callback raises.
+    `on_stall` is called with a message, once per offset, if tiered records do not arrive or a transaction stays open.
+    `on_unreadable` is called with the partition and the offset if the leader keeps failing to read its own log there.
+    Reading continues unless the callback raises.
     """
 
     def __init__(
@@ -195,7 +195,12 @@ class Consumer:
     async def _report_stall(self, leader: Connection, part: FetchResult) -> None:
         place = part.place
         self._empty_since[place], offset = inf, self._asked[place]
-        if self._on_stall is not None and await may_be_remote(leader, place, offset):
+        if self._on_stall is not None and not part.error_code and await self._is_held(place, offset):
+            listing = self._cluster.commands.line("transaction list")
+            self._on_stall(
+                f"waiting for offset {offset} of {name_of(place)}: an open transaction holds it back. Run `{listing}`"
+            )
+        elif self._on_stall is not None and await may_be_remote(leader, place, offset):
             why = (
                 "its object in the bucket is missing or damaged. Run `kbroker backup verify URL`"
                 if part.error_code
@@ -204,6 +209,12 @@ class Consumer:
             self._on_stall(f"waiting for offset {offset} of {name_of(place)}: {why}")
         elif part.error_code and self._on_unreadable is not None:
             self._on_unreadable(place, offset)
+
+    async def _is_held(self, place: Place, offset: int) -> bool:
+        if self._isolation != READ_COMMITTED:
+            return False
+        stable = await offsets_at(self._cluster, {place: LATEST}, isolation=READ_COMMITTED)
+        return stable[place].offset <= offset
 
     async def _skip_gap(self, place: Place) -> None:
         """After OFFSET_OUT_OF_RANGE, skip to the log start offset.

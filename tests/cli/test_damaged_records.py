@@ -46,6 +46,11 @@ def test_consume_prints_the_records_before_a_damaged_one_and_names_its_offset(cl
     )
 
 
+@pytest.mark.parametrize("level", ["read_committed", "read_uncommitted"])
+def test_the_command_that_continues_repeats_the_isolation_level(cli, topic, level):
+    assert f"-p 0 --from 3 --isolation {level}`" in cli("consume", topic, "--isolation", level, code=1).err
+
+
 @pytest.mark.parametrize(
     "options, offsets", [(("--from", "3"), [3]), (("--until", "2"), [0, 1]), (("-n", "2"), [0, 1])]
 )

@@ -212,7 +212,10 @@ def test_group_describe_names_the_transaction_that_readers_wait_for(
     eventually(held_by, equals=[None] * 3)
 
 
-def test_group_describe_tells_a_hanging_transaction(cli: Cli, hanging: Broker) -> None:
+def test_group_describe_tells_a_hanging_transaction(
+    cli: Cli, hanging: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kbroker.cli.reading.TRANSACTION_SECONDS_MAX", 0)
     there = ("-b", hanging.bootstrap_servers)
     cli("consume", "orders", "-e", "--group", "billing", "--isolation", "read_committed", *there)
 

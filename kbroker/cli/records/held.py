@@ -1,0 +1,40 @@
+"""Describes the records that open transactions held back from `kbroker consume`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+from kbroker.client.admin import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.consumer import name_of
+from kbroker.client.health import some
+from kbroker.client.open_transactions import Hold, Status
+
+
+def held_text(cluster: Cluster, held: Mapping[Place, Hold]) -> str:
+    """Return a message that names each transaction with the offsets at which it stopped the reading, and what to do."""
+    places: dict[str, list[str]] = defaultdict(list)
+    for place, hold in sorted(held.items()):
+        places[_name(hold)].append(f"{name_of(place)} from offset {hold.offset}")
+    causes = some([f"{name} holds back {some(where)}" for name, where in places.items()])
+    if any(each.transaction and each.transaction.status is Status.HANGING for each in held.values()):
+        finding = cluster.commands.line("transaction find-hanging")
+        advice = f"No coordinator will end a hanging transaction. Run `{finding}`"
+    else:
+        advice = "Run the command again after the transaction ends"
+    return (
+        f"some records were not read, because {causes}. {advice}. To read open and aborted transactions too, pass "
+        "--isolation read_uncommitted"
+    )
+
+
+def _name(hold: Hold) -> str:
+    found = hold.transaction
+    if found is None:
+        return "an open transaction"
+    state = "hanging" if found.status is Status.HANGING else "open"
+    owner = (
+        f"producer {found.producer_id}" if found.transactional_id is None else repr(found.transactional_id)
+    )
+    return f"the {state} transaction of {owner}"
