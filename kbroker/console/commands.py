@@ -85,10 +85,21 @@ class Commands:
         return self.of("consume", topic, *place, "--output", "json", *self._registry * has_schema)
 
     def producing(
-        self, topic: str, partition: int, record: Record, schemas: Mapping[str, str] | None = None
+        self,
+        topic: str,
+        partition: int,
+        record: Record,
+        schemas: Mapping[str, str] | None = None,
+        types: Mapping[str, str] | None = None,
     ) -> str:
-        """Return the command that produces a record. `schemas` maps "key" and "value" to the schemas that encode them."""
+        """Return the command that produces a record.
+
+        `schemas` maps "key" and "value" to the schemas that encode them, and `types` to the types that they must keep.
+        """
         fields = document((topic, partition), record)
+        fields |= {
+            f"{part}_type": name for part, name in (types or {}).items() if name and part in (schemas or {})
+        }
         line = msgspec.json.encode(
             {name: value for name, value in fields.items() if name not in ("topic", "offset", "timestamp")}
         )

@@ -55,7 +55,7 @@ def shown(decoded: Decoded | None) -> Shown:
     """Format a key, value or header as a one-line preview and a multi-line view."""
     if decoded is None:
         return Shown("null", "", "")
-    form, data, steps, reason, is_cut, _ = decoded
+    form, data, steps, reason, is_cut, *_ = decoded
     if not data:
         return Shown("empty", "", "", steps=steps, reason=reason)
     if form is Form.HEX:

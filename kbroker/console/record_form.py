@@ -42,6 +42,12 @@ class Draft:
             )
         decoded = decoder.value(record)
         key_schema, value_schema = _schema_of(decoder.key(record)), _schema_of(decoded)
+        # The types that an edited key and value must keep, even if another schema is entered.
+        self.types = {
+            part: each.type_name
+            for part, each in (("key", decoder.key(record)), ("value", decoded))
+            if each and _schema_of(each)
+        }
         if key_schema:
             key = _json_of(decoder.key(record), indent=-1)
         # Confluent's magic byte and schema id, if the value is plain JSON after that prefix

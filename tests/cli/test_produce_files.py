@@ -162,6 +162,10 @@ def test_the_lines_of_kcat_copy_a_topic(cli, broker, topic):
         ),
         (b'{"payload":"x","value":"y"}', "there is no field 'payload'. Use value instead"),
         (b'{"schema":{},"payload":{"a":1}}', "there is no field 'schema'"),
+        (
+            b'{"timestamp":"2026-11-24T10:00:00Z","payload":"x"}',
+            "has no field 'timestamp'. Rename payload to value",
+        ),
         (b'{"tstype":"create","key":"k"}', "a line from kcat -J must have a payload"),
         (b'{"tstype":"create","payload":"x","remark":1}', "kcat -J format has no field 'remark'"),
         (b'{"ts":"noon","payload":"x"}', "timestamp must be a whole number of milliseconds"),

@@ -25,6 +25,7 @@ from kbroker.client.schemas.registry import Registry, Stored
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
 from kbroker.protocol.record import Record
+from kbroker.schemas.data import codec
 
 LIMIT_S = 60
 INT = {"schema": '"int"'}
@@ -325,7 +326,10 @@ async def test_a_search_skips_only_schemas_that_are_missing_or_unusable_however_
     assert [Form.HEX] * 199 + [Form.JSON] == forms
 
 
-async def test_an_id_and_its_references_are_looked_up_in_the_context_of_the_topics_subject(serve):
+@pytest.mark.parametrize("names_subject", [True, False])
+async def test_an_id_and_its_references_are_looked_up_in_the_context_of_the_topics_subject(
+    serve, names_subject
+):
     def record_of(field):
         return json.dumps({"type": "record", "name": "R", "fields": [{"name": field, "type": "int"}]})
 
@@ -335,9 +339,10 @@ async def test_an_id_and_its_references_are_looked_up_in_the_context_of_the_topi
         "/schemas/ids/1?subject=orders-key": {"schema": record_of("shop")},
         "/schemas/ids/1?subject=orders-value": {
             "schema": '["null", "R"]',
-            "subject": ":.eu:orders-value",
+            "subject": ":.eu:orders-value" if names_subject else None,
             "references": [reference],
         },
+        "/schemas/ids/1/versions?subject=orders-value": [{"subject": ":.eu:orders-value", "version": 1}],
         "/subjects/%3A.eu%3Ar/versions/1?deleted=true": {"schema": record_of("quantity")},
     }
     missing = answer({"error_code": 40403}, 404)
@@ -385,9 +390,12 @@ async def test_references_in_a_circle_are_fetched_once_and_a_broken_schema_is_a_
     ]
 
 
-async def test_a_pattern_that_takes_for_ever_ends_at_the_limit(serve, monkeypatch):
-    monkeypatch.setattr(encoding, "SECONDS", 0.05)
-    server = await serve(lambda head: answer({"schemaType": "JSON", "schema": '{"pattern": "^(a+)+$"}'}))
+@pytest.mark.parametrize("pattern", ["^(a+)+$", "(?i)^(a+)+$"])
+async def test_a_pattern_that_takes_for_ever_ends_at_the_limit(serve, monkeypatch, pattern):
+    monkeypatch.setattr(codec, "SECONDS", 0.05)
+    server = await serve(
+        lambda head: answer({"schemaType": "JSON", "schema": json.dumps({"pattern": pattern})})
+    )
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         encoder = await encoding.Encoder.open(catalog, "value", "1", "orders")
 

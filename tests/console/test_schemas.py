@@ -1,8 +1,10 @@
 """The console with a schema registry: records that confluent-kafka's serializers wrote, and the pages of schemas."""
 
 import html
+import json
 import re
 import socket
+from base64 import b64decode
 from contextlib import closing
 from urllib.parse import urlsplit
 
@@ -95,6 +97,7 @@ def test_a_record_and_its_topic_lead_to_the_schema_and_its_versions(reader, app,
     by_guid = reader.get(record.link("Schema of the value"))
     difference = reader.get(f"/schemas/{topic}-value/difference")
 
+    assert record.link("Schema of the value").endswith(f"?subject={topic}-value")
     assert f"{topic}-value , version 2" in by_guid.text
     assert f"{topic}-value , version 1" in by_id.text
     assert f"{topic}-value AVRO 2" in reader.get(f"/topics/{topic}/schemas").text
@@ -161,6 +164,35 @@ def test_a_message_is_edited_as_json_and_an_unchanged_one_keeps_its_bytes(
     assert first[2:] == same[2:] == without_headers[2:]
     assert (first.key, first.headers) == (edited.key, edited.headers)
     assert log("Bonn") == app.read(topic, edited, is_protobuf=True)
+
+
+def test_an_edit_keeps_its_message_type_if_only_a_subject_is_entered(reader, app, broker, topic):
+    app.send(topic, log("Köln"))
+    path = f"/topics/{topic}/records/0/0/edit"
+    fields = form_of(reader.get(path))
+    subject = {"value": "{}", "value_schema": f"{topic}-value"}
+
+    run_command_of(reader.follow(reader.submit(path, **fields | subject)))
+    refused = reader.submit(path, **fields | subject | {"value_schema": f"{topic}-value#LogsData"})
+
+    first, *edited = broker.records(topic)
+    assert [first.value[:7]] * 2 == [each.value for each in edited]
+    assert "LogRecord, but the message LogsData was specified" in refused.text
+
+
+def test_a_download_has_the_stored_bytes_of_records_that_a_schema_decodes(reader, app, broker, topic):
+    app.send(topic, log("Köln"), in_header=True)
+    broker.produce(
+        topic, b'{"city": "K\\u00f6ln"}\n', key=b'{"a": "\\/"}', headers=[("h", b"\xff")], partition=0
+    )
+
+    lines = map(json.loads, reader.get(f"/topics/{topic}/download", q="Köln").body.splitlines())
+
+    framed, plain = broker.records(topic)
+    assert [(None, framed.value), (plain.key.decode(), plain.value)] == [
+        (each["key"], each["value"].encode() if "value" in each else b64decode(each["value_base64"]))
+        for each in lines
+    ]
 
 
 def test_an_edit_of_json_is_validated_by_its_schema(reader, app, topic):

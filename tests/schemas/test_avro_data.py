@@ -114,7 +114,9 @@ def test_the_json_of_a_value_gives_its_bytes_again(value):
         ),
         (logical("long", "timestamp-nanos"), -1, '"1969-12-31T23:59:59.999999999Z"'),
         (logical("long", "local-timestamp-micros"), 1, '"1970-01-01T00:00:00.000001"'),
-        (logical("long", "timestamp-millis"), 2**63 - 1, "9223372036854775807"),
+        (["string", "double"], float("inf"), '{"double":"Infinity"}'),
+        (["string", "double"], "Infinity", '"Infinity"'),
+        (["string", "double"], 1.5, "1.5"),
         (logical("string", "uuid"), UUID(int=1), '"00000000-0000-0000-0000-000000000001"'),
         (logical("long", "unheard-of"), 7, "7"),
         (
@@ -152,6 +154,86 @@ def test_a_type_has_the_json_that_people_read(schema, value, text):
 )
 def test_other_ways_to_write_a_value_are_taken(schema, text, value):
     assert written(schema, value) == codec(schema).encode(text).data
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "text"),
+    [
+        (logical("string", "uuid"), "order-17", '"order-17"'),
+        (logical("string", "uuid"), "0" * 32, f'"{"0" * 32}"'),
+        (logical("long", "timestamp-millis"), 1795522981822000, "1795522981822000"),
+        (logical("long", "local-timestamp-micros"), -(2**63), "-9223372036854775808"),
+        (logical("int", "time-millis"), 86_400_000, "86400000"),
+        (logical("long", "time-micros"), -1, "-1"),
+        (logical("int", "date"), 2**31 - 1, "2147483647"),
+        ([logical("long", "timestamp-millis"), "double"], 2**62, '{"long":4611686018427387904}'),
+    ],
+)
+def test_a_value_that_stops_deserializers_is_shown_but_not_encoded(schema, value, text):
+    data = written("string" if isinstance(value, str) else schema, value)
+
+    assert text == codec(schema).decode(data).json.decode()
+    with pytest.raises(BadData, match=r"is not a (UUID|time|date) such as"):
+        codec(schema).encode(text)
+
+
+def test_a_default_or_a_time_zone_does_not_lead_to_such_a_value():
+    with_default = record("A") | {
+        "fields": [{"name": "id", "type": logical("string", "uuid"), "default": ""}]
+    }
+
+    with pytest.raises(BadData, match="the default of the field 'id' is invalid"):
+        codec(with_default).encode("{}")
+    with pytest.raises(BadData, match="is not a time"):
+        codec(logical("long", "timestamp-millis")).encode('"0001-01-01T00:00:00+01:00"')
+
+
+A, B, INTS = record("A", n="int"), record("B", n="int"), {"type": "map", "values": "int"}
+
+
+@pytest.mark.parametrize(
+    ("source", "value", "target", "copy"),
+    [
+        (B, {"n": 1}, [A, B], ("B", {"n": 1})),
+        (["null", B], {"n": 1}, [A, B], ("B", {"n": 1})),
+        ([A, B], ("B", {"n": 1}), B, {"n": 1}),
+        (A, {"n": 1}, B | {"aliases": ["A"]}, {"n": 1}),
+        (record("n", n="int"), {"n": 1}, record("n", n="int"), {"n": 1}),
+        ([A, INTS], {"map": 1}, [A, INTS], {"map": 1}),
+        ("long", 1, ["int", "long"], ("long", 1)),
+        ("int", 1, ["null", "long"], 1),
+        (
+            record("R", x=["null", A]),
+            {"x": {"n": 1}},
+            record("R", x=[record("C"), A]),
+            {"x": ("A", {"n": 1})},
+        ),
+    ],
+)
+def test_a_decoded_value_keeps_its_type_in_another_schema(source, value, target, copy):
+    text, name, _ = codec(source).decode(written(source, value))
+
+    assert written(target, copy) == codec(target).encode(text.decode(), decoded_as=name).data
+
+
+@pytest.mark.parametrize(
+    ("union", "text"),
+    [
+        (["null", A, B], '{"n":1}'),
+        (["int", "long"], "1"),
+        (["string", "double", {"type": "map", "values": "string"}], '{"double":"NaN"}'),
+    ],
+)
+def test_a_branch_is_guessed_only_for_input_that_was_not_decoded(union, text):
+    events = codec(record("R", x=union))
+
+    assert events.encode(f'{{"x":{text}}}').data
+    with pytest.raises(BadData, match=r"^x: .* matches both"):
+        events.encode(f'{{"x":{text}}}', decoded_as="R")
+
+
+def test_a_user_may_name_another_branch_than_the_decoded_one():
+    assert b"\0\2" == codec([A, B]).encode('{"A": {"n": 1}}', decoded_as="B").data
 
 
 def test_a_missing_field_gets_its_default_which_has_the_stored_form():

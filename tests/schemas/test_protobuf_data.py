@@ -2,9 +2,11 @@
 
 import json
 import random
+from base64 import b64encode
 from contextlib import suppress
 
 import pytest
+from google.protobuf import json_format, struct_pb2, timestamp_pb2, wrappers_pb2
 
 from kbroker.schemas import parse
 from kbroker.schemas.data import BadData, Encoded, Readable, codec_of
@@ -64,7 +66,7 @@ def test_well_known_types_references_and_maps_come_back_as_they_were_written(sho
 
 def test_a_nested_message_is_found_whether_or_not_the_serializer_counts_maps(shop):
     assert b"\4\2\2" == shop.encode("{}", "shop.Order.Item").indexes
-    assert {"shop.Order.Item"} == {shop.decode(indexes).message for indexes in (b"\4\2\2", b"\4\2\0")}
+    assert {"shop.Order.Item"} == {shop.decode(indexes).type_name for indexes in (b"\4\2\2", b"\4\2\0")}
 
 
 @pytest.mark.parametrize(
@@ -77,6 +79,39 @@ def test_a_nested_message_is_found_whether_or_not_the_serializer_counts_maps(sho
 )
 def test_a_part_without_a_readable_form_does_not_hide_the_message(shop, data, part):
     assert part in shop.decode(b"\2\2" + data).json.decode()
+
+
+@pytest.mark.parametrize(
+    ("data", "words"),
+    [
+        (b"\x4a\x13\x0a\x0d./money.Money\x12\x02\x10\x01", "2 of its bytes"),
+        (b"\x42\x07\x0a\x05\x0a\x01a\x12\x00", "is unset, NaN or infinite"),
+        (b"\x42\x10\x0a\x0e\x0a\x01a\x12\x09\x11\0\0\0\0\0\0\xf8\x7f", "is unset, NaN or infinite"),
+    ],
+)
+def test_a_loss_inside_a_well_known_type_is_reported(shop, data, words):
+    assert words in shop.decode(b"\2\2" + data).left_out
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "text"),
+    [
+        (wrappers_pb2, "StringValue", '"k1"'),
+        (wrappers_pb2, "BytesValue", '"AP8="'),
+        (wrappers_pb2, "UInt64Value", "18446744073709551615"),
+        (wrappers_pb2, "BoolValue", "true"),
+        (timestamp_pb2, "Timestamp", '"2026-11-24T10:00:00Z"'),
+        (struct_pb2, "ListValue", '[1.5,"a"]'),
+        (struct_pb2, "Value", "null"),
+    ],
+)
+def test_a_well_known_type_can_be_the_whole_key_or_value(module, name, text):
+    codec = codec_of(parse("PROTOBUF", b64encode(module.DESCRIPTOR.serialized_pb).decode(), is_new=False))
+
+    data, indexes = codec.encode(text, name)
+
+    assert json_format.Parse(text, getattr(module, name)()).SerializeToString() == data
+    assert text == codec.decode(indexes + data).json.decode()
 
 
 def test_fields_that_the_schema_lacks_are_counted(shop):

@@ -1,4 +1,8 @@
-"""Implements `--key-as` and `--value-as`, which decode keys and values to readable text before they are printed."""
+"""Implements `--key-as` and `--value-as`, which decode keys and values to readable text before they are printed.
+
+A JSON line is also the input of `produce`, so it has more than the text for display. `json_lines` reads these fields
+to reproduce each key or value, or to refuse the line.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +17,7 @@ from kbroker.cli.output import printable
 from kbroker.cli.records.sinks import Json, Sink
 from kbroker.client.admin import Place
 from kbroker.client.consumer import name_of
+from kbroker.client.decoding import plain
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.names import AUTO
@@ -58,15 +63,19 @@ class Decoding:
                 parts = parts_of(record)
             except NotFetched:
                 parts = await with_schemas(partial(parts_of, record))
+            texts, fields = {"key": record.key, "value": record.value}, {}
             for name, decoded in parts.items():
                 self._report(place, record, name, decoded)
-            readable = record._replace(
-                key=_line(parts["key"]) if "key" in parts else record.key,
-                value=_line(parts["value"]) if "value" in parts else record.value,
-            )
+                if isinstance(self._sink, Json):
+                    texts[name], described = _for_json(
+                        name, decoded, getattr(record, name), has_registry=schemas is not None
+                    )
+                    fields.update(described)
+                else:
+                    texts[name] = _line(decoded)
+            readable = record._replace(key=texts["key"], value=texts["value"])
             if isinstance(self._sink, Json):
-                formats = {f"{name}_format": [*each.steps, each.form.value] for name, each in parts.items()}
-                self._sink.one(place, readable, formats)
+                self._sink.one(place, readable, fields)
             else:
                 self._sink.some(place, batch, [readable])
 
@@ -81,6 +90,26 @@ class Decoding:
         last = "; further cases are not reported" * (self._notices == NOTICES_MAX)
         words = f"the {name} at offset {record.offset} is printed as {decoded.form}: {reason}"
         click.echo(printable(f"{name_of(place)}: {words}{last}"), err=True)
+
+
+def _for_json(
+    part: str, decoded: Decoded, stored: bytes, *, has_registry: bool
+) -> tuple[bytes, dict[str, object]]:
+    """Return the text of the "key" or "value" (`part`) in a JSON line, and the fields that describe it."""
+    fields: dict[str, object] = {f"{part}_format": [*decoded.steps, decoded.form.value]}
+    if not decoded.steps and decoded.form is not Form.HEX:
+        return stored, fields
+    if decoded.type_name:
+        fields[f"{part}_type"] = decoded.type_name
+    if decoded.schema_name and decoded.reason:
+        fields[f"{part}_incomplete"] = decoded.reason
+    elif has_registry and decoded.is_framed and decoded.form is Form.JSON and not decoded.schema_name:
+        fields[f"{part}_incomplete"] = "its schema could not be used, so its type is unknown"
+    format = plain.format_among(decoded.steps)
+    if format is not None and plain.bytes_of(decoded.text, format, part) != stored:
+        fields[f"{part}_incomplete"] = "its NaN has a sign or a payload"
+    # Escapes and line breaks are kept inside a schema id's frame, because `produce` sends JSON Schema data as it is.
+    return decoded.data if decoded.is_framed and decoded.form is Form.JSON else _line(decoded), fields
 
 
 def _line(decoded: Decoded) -> bytes:

@@ -1,4 +1,8 @@
-"""Converts JSON lines to records for `produce --input json`, and explains how to correct an invalid line."""
+"""Converts JSON lines to records for `produce --input json`, and explains how to correct an invalid line.
+
+A line from `kbroker consume` may have a decoded key or value. Such a line is copied exactly or refused: a part that was
+decoded with a schema keeps its type and value, and any other part keeps its bytes.
+"""
 
 from __future__ import annotations
 
@@ -6,18 +10,23 @@ import re
 from base64 import b64decode
 from binascii import Error as NotBase64
 from collections.abc import Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, cast
 
 import msgspec
 
 from kbroker import nesting
 from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
-from kbroker.cli.records.sources import Encoder, encoded, now_ms, send_records
+from kbroker.cli.records.sources import Encoder, now_ms, send_records
 from kbroker.client.decoding import plain
+from kbroker.client.decoding.decoded import SCHEMA_STEP
+from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Producer
 from kbroker.protocol.records import Headers, Record
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.encoding import Encoder as SchemaEncoder
 
 # Timestamps that were probably meant as seconds: as seconds they fall between 1973 and 5138, but as milliseconds
 # before April 1973. They cause a notice but are sent unchanged, because copied records must keep their timestamps.
@@ -44,17 +53,19 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
     # `topic` and `offset` are accepted because `consume` writes them, but they are ignored.
     topic: msgspec.Raw = msgspec.Raw(b"null")
     offset: msgspec.Raw = msgspec.Raw(b"null")
+    # For a decoded key or value, `consume` adds the decoding steps, the name of the type within the schema, and the
+    # reason if the text does not represent all of the data.
+    key_format: tuple[str, ...] = ()
+    value_format: tuple[str, ...] = ()
+    key_type: str = ""
+    value_type: str = ""
+    key_incomplete: str = ""
+    value_incomplete: str = ""
 
 
-class DecodedLine(Line):
-    """A line whose key or value `kbroker consume` decoded to text.
-
-    `key_format` and `value_format` list the decoding steps that were applied.
-    """
-
-    key_format: list[str] = msgspec.field(default_factory=list)
-    value_format: list[str] = msgspec.field(default_factory=list)
-
+_UNDECODED = Line()
+_DESCRIPTIONS = ("_format", "_type", "_incomplete")  # the suffixes of the fields that people do not write
+_RAW_COPY = "Run consume without --schema-registry, --key-as and --value-as to copy the original bytes"
 
 # Field names that other tools use, mapped to the name that the error message suggests instead.
 ELSEWHERE = {
@@ -76,9 +87,9 @@ class JsonSource:
         encoders: Sequence[Encoder] = (),
     ) -> None:
         """With `repartition`, the `partition` field of each line is ignored."""
-        self._repartition, self._encoders = repartition, encoders
+        self._repartition, self._encoders = repartition, {each.part: each for each in encoders}
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
-        self._decode = msgspec.json.Decoder(DecodedLine if encoders else Line).decode
+        self._decode = msgspec.json.Decoder(Line).decode
         self.notice = ""  # a warning about the input, which is shown to the user
 
     async def send(self, lines: list[bytes], first: int) -> None:
@@ -95,7 +106,7 @@ class JsonSource:
 
     def _read(self, text: bytes, number: int, now: int) -> tuple[Record, int | None]:
         try:
-            key, value, headers, timestamp, partition = self._fields(nesting.checked(text), number)
+            (key, value, headers, timestamp, partition), line = self._fields(nesting.checked(text), number)
         except RecursionError:
             raise BadLine(
                 number, f"is nested deeper than {nesting.LEVELS_MAX} levels. Pass the value as a string"
@@ -112,9 +123,11 @@ class JsonSource:
         if self._repartition or self._partition is not None:
             partition = self._partition
         record = Record(-1, timestamp, key, value, (*self._headers, *headers))
-        return encoded(record, number, self._encoders), partition
+        if self._encoders or line.key_format or line.value_format:
+            record = self._rebuilt(self._rebuilt(record, "key", line, number), "value", line, number)
+        return record, partition
 
-    def _fields(self, text: bytes, number: int) -> kcat_lines.Fields:
+    def _fields(self, text: bytes, number: int) -> tuple[kcat_lines.Fields, Line]:
         try:
             line = self._decode(text)
         except msgspec.ValidationError:
@@ -122,44 +135,74 @@ class JsonSource:
                 raise
             if not self.notice and not kcat_lines.is_utf8(text):
                 self.notice = f"line {number} is not valid UTF-8, so its bytes are sent unchanged"
-            return kcat_lines.read(text)
+            return kcat_lines.read(text), _UNDECODED
         headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
         headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
         key, value = (
             bytes_of(line.key, line.key_base64, "key"),
             bytes_of(line.value, line.value_base64, "value"),
         )
-        if isinstance(line, DecodedLine):
-            key = self._restored("key", key, line.key_format, number)
-            value = self._restored("value", value, line.value_format, number)
-        return key, value, headers, line.timestamp, line.partition
+        return (key, value, headers, line.timestamp, line.partition), line
 
-    def _restored(self, part: str, text: bytes | None, formats: list[str], number: int) -> bytes | None:
-        """Return a key or value as text if an encoder will encode it, and otherwise as its original bytes.
-
-        `part` is "key" or "value". Raises BadLine if the decoding steps in `formats` cannot be reversed.
-        """
-        has_encoder = any(encoder.part == part for encoder in self._encoders)
-        if text is None or ("hex" not in formats and (has_encoder or not formats[1:])):
-            return text
-        if has_encoder:
+    def _rebuilt(self, record: Record, part: str, line: Line, number: int) -> Record:
+        """Return the record with the bytes of its "key" or "value" (`part`) in place of the line's text."""
+        text, encoder = getattr(record, part), self._encoders.get(part)
+        formats, decoded_as = getattr(line, f"{part}_format"), getattr(line, f"{part}_type")
+        if text is None:
+            return record
+        if incomplete := getattr(line, f"{part}_incomplete"):
             raise BadLine(
                 number,
-                f"has a {part} that kbroker consume printed as hex. Omit --{part}-schema and --{part}-as to copy "
-                "its bytes",
+                f"has a {part} that kbroker consume could not print completely, because {incomplete}. {_RAW_COPY}. "
+                f"To accept the loss, remove the field {part}_incomplete",
             )
-        format = "hex" if formats[-1] == "hex" and "gzip" not in formats else plain.format_among(formats[:-1])
-        if format is None:
-            raise BadLine(
-                number,
-                f"has a {part} that was decoded by kbroker consume. Pass --{part}-schema SCHEMA, or run "
-                "consume with "
-                f"--{part}-as hex to copy the original bytes",
-            )
+        if formats:
+            format = _format_of(part, formats, encoder, number)
+            encoder = plain.PlainEncoder(part, format) if format in PLAIN_FORMATS else encoder
         try:
-            return plain.bytes_of(text.decode(errors="replace"), format, part)
+            if encoder is None or isinstance(encoder, plain.PlainEncoder):
+                return record if encoder is None else encoder.encoded(record)
+            to_convert = (
+                f"Specify a schema with that type, or remove the field {part}_type to convert the {part}"
+            )
+            return cast("SchemaEncoder", encoder).encoded(record, decoded_as, to_convert)
         except NotEncodable as error:
             raise BadLine(number, error.words) from None
+
+
+def _format_of(part: str, formats: Sequence[str], encoder: Encoder | None, number: int) -> str:
+    """Return the format that reverses the decoding steps `formats`: "text", "schema" or one of `PLAIN_FORMATS`.
+
+    Raises BadLine if there is none, or if `encoder` would write another format.
+    """
+    *steps, form = formats
+    has_schema = bool(steps) and steps[0].startswith(SCHEMA_STEP)
+    if form == "hex" and (has_schema or not steps):
+        format = "hex"
+    else:
+        format = "schema" if has_schema else plain.format_among(steps) or ("" if steps else "text")
+    chosen = encoder and (encoder.format if isinstance(encoder, plain.PlainEncoder) else "schema")
+    if format and (format == chosen or (chosen is None and format != "schema")):
+        return format
+    convert = f"To convert the {part}, remove the field {part}_format"
+    if not format:
+        words = (
+            f"that was decoded from {steps[0]}, which kbroker produce cannot write. Run consume with --{part}-as hex "
+            f"to copy the original bytes. {convert}"
+        )
+    elif format == "schema":
+        words = (
+            f"that was decoded by kbroker consume. Pass --{part}-schema SCHEMA, or run consume with --{part}-as hex "
+            "to copy the original bytes"
+        )
+    elif chosen == "schema":
+        words = (
+            f"that kbroker consume printed as {steps[0] if steps and not has_schema else form}, without a schema. "
+            f"Omit --{part}-schema to copy its bytes. {convert}"
+        )
+    else:
+        words = f"in the format {format}, not {chosen}. Omit --{part}-as to copy its bytes. {convert}"
+    raise BadLine(number, f"has a {part} {words}")
 
 
 def why_not(text: bytes, error: Exception) -> str:
@@ -187,16 +230,14 @@ def why_not(text: bytes, error: Exception) -> str:
             )
         if b'"tstype"' in text:
             return f"the kcat -J format has no field {unknown[1]!r}. Remove the field"
-        if unknown[1] in ("key_format", "value_format"):
+        if unknown[1] in Line.__struct_fields__:  # only kcat's format does not have such a field
             return (
-                f"its {unknown[1]} field shows that the record was decoded by kbroker consume. Pass "
-                "--value-schema or --key-as to "
-                "encode it again, or run consume without --schema-registry, --key-as and --value-as to copy "
-                "the original bytes"
+                f"a line with a payload field is read as output of kcat -J, which has no field {unknown[1]!r}. "
+                'Rename payload to value, as in {"value": "x", "timestamp": 1795522981822}'
             )
         if unknown[1] in ELSEWHERE:
             return f"there is no field {unknown[1]!r}. Use {ELSEWHERE[unknown[1]]} instead"
-        names = Line.__struct_fields__
+        names = [each for each in Line.__struct_fields__ if not each.endswith(_DESCRIPTIONS)]
         near = did_you_mean(unknown[1], names, otherwise=", ".join(names))
         return f"there is no field {unknown[1]!r}{near}"
     if isinstance(error, NotBase64):

@@ -40,6 +40,7 @@ class Decoded(NamedTuple):
     reason: str = ""  # why the data could not be decoded further
     is_cut: bool = False
     schema_name: str = ""  # the name of the schema that decoded the data, in the syntax of `--value-schema`
+    type_name: str = ""  # the name of the data's type within that schema, such as "shop.OrderPlaced"
 
     @property
     def text(self) -> str:

@@ -24,7 +24,7 @@ from kbroker.client.schemas.registry import (
     Registry,
     Stored,
 )
-from kbroker.schemas import JSON, Reference, SchemaError, parse, resolve
+from kbroker.schemas import JSON, PROTOBUF, Reference, SchemaError, parse, resolve
 from kbroker.schemas.data import BadData, Codec, codec_of
 from kbroker.schemas.errors import MissingLibrary, ParserFailed
 
@@ -247,9 +247,17 @@ def _decode(id: SchemaId, known: Known, content: bytes) -> Decoded:
     except BadData as error:
         raise Undecodable(f"it does not match its schema: {error}") from None
     if known.stored.type == JSON:
-        return as_json(readable.json)._replace(schema_name=str(id))
-    name = f"{id}#{readable.message}" if readable.message else str(id)
-    return Decoded(Form.JSON, readable.json, (known.stored.type.lower(),), readable.left_out, False, name)
+        return as_json(readable.json)._replace(schema_name=str(id), type_name=readable.type_name)
+    name = f"{id}#{readable.type_name}" if known.stored.type == PROTOBUF else str(id)
+    return Decoded(
+        Form.JSON,
+        readable.json,
+        (known.stored.type.lower(),),
+        readable.left_out,
+        False,
+        name,
+        readable.type_name,
+    )
 
 
 def _refuse(reason: str, content: bytes) -> Decoded:

@@ -14,11 +14,8 @@ from kbroker.client.schemas.names import schema_name
 from kbroker.config.text import decode_text
 from kbroker.protocol.records import Record
 from kbroker.schemas import PROTOBUF
-from kbroker.schemas.data import BadData
-
-# The CPU time limit for encoding one key or value, plus an extra time per MiB. A schema's regular expressions and
-# alternatives can otherwise take unbounded time.
-SECONDS, SECONDS_PER_MIB = 2.0, 2.0
+from kbroker.schemas.data import BadData, TypeMismatch
+from kbroker.schemas.data.codec import seconds_allowed
 
 
 class _TimeIsOver(BaseException):
@@ -57,15 +54,23 @@ class Encoder:
             )
         return cls(part, text.strip(), known, id, name.message)
 
-    def encoded(self, record: Record) -> Record:
-        """Return the record with its key or value encoded, and without an earlier schema id header. A null stays null."""
+    def encoded(self, record: Record, decoded_as: str = "", to_convert: str = "") -> Record:
+        """Return the record with its key or value encoded, and without an earlier schema id header. A null stays null.
+
+        `decoded_as` is the `Decoded.type_name` that the result must keep. If it cannot, the error ends with the advice
+        `to_convert`.
+        """
         data, header_name = getattr(record, self.part), frames.HEADERS[self.part]
         if data is None:
             return record
-        seconds = SECONDS + SECONDS_PER_MIB * (len(data) >> 20)
+        seconds = seconds_allowed(len(data))
         try:
             with _limited(seconds):
-                content, indexes = self._known.codec.encode(decode_text(data), self._message)
+                content, indexes = self._known.codec.encode(
+                    decode_text(data), self._message, decoded_as=decoded_as
+                )
+        except TypeMismatch as error:
+            raise NotEncodable(self.part, self._goal, f"{error}. {to_convert}") from None
         except BadData as error:
             raise NotEncodable(self.part, self._goal, str(error)) from None
         except ValueError as error:
@@ -84,7 +89,7 @@ class Encoder:
 
 @contextmanager
 def _limited(seconds: float) -> Iterator[None]:
-    """Raise _TimeIsOver after `seconds` of CPU time. Only a signal can interrupt `re`, so other threads have no limit."""
+    """Raise _TimeIsOver after `seconds` of CPU time. This needs a signal, so other threads have no limit."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return

@@ -46,7 +46,7 @@ _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 
 
 class Stored(msgspec.Struct, frozen=True, rename={"schema_type": "schemaType", "rules": "ruleSet"}):
-    """A schema in a registry. A lookup by id returns no subject or version."""
+    """A schema in a registry. A lookup by id may return no subject or version."""
 
     schema: str
     schema_type: str | None = None
@@ -187,6 +187,9 @@ class Registry:
                 return await self.by_id(id)
             words = f"the schema registry at {self.settings} has no schema {id}"
             raise RegistryRefusal(words, error.status, NO_SCHEMA) from None
+        if query and stored.references and stored.subject is None:
+            # References are in the schema's context, which only the full name of its subject shows.
+            stored = msgspec.structs.replace(stored, subject=await self._full_name_of(subject, id))
         return msgspec.structs.replace(stored, id=id) if isinstance(id, int) else stored
 
     async def find(self, name: SchemaName, subject: str = "") -> Stored:
@@ -290,6 +293,14 @@ class Registry:
         if floor is None:
             return await self._call("GET", "/id-floor", IdFloor)
         return await self._call("PUT", "/id-floor", IdFloor, {"floor": floor})
+
+    async def _full_name_of(self, subject: str, id: int | UUID) -> str | None:
+        """Return the name of a subject with the prefix of the context in which it has this id, or None."""
+        try:
+            uses = await self.uses_of(id, subject)
+        except RegistryRefusal:  # some registries do not support or allow this lookup
+            return None
+        return next((each.subject for each in uses if each.subject.endswith(f":{subject}")), None)
 
     async def _call(
         self,

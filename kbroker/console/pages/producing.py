@@ -28,6 +28,7 @@ from kbroker.console.pages.selection import decoder_of
 from kbroker.protocol.record import Record
 
 _FORMATS = [("text", "text"), *PLAIN_FORMATS.items()]
+_TO_CONVERT = "Enter a schema with that type, or produce a new record to use another type"
 
 
 async def produce(page: Page) -> Response:
@@ -40,6 +41,7 @@ async def produce(page: Page) -> Response:
                 page.name,
                 record_form.record_in(page.fields, page.now_ms),
                 record_form.schemas_in(page.fields),
+                {},
             )
     fields = page.fields if page.is_post else {**await suggestions(page), **page.fields}
     return page.render(
@@ -59,7 +61,7 @@ async def resend(page: Page) -> Response:
         return page.redirect(address("groups", letter.group, "resend", record=str(letter.original)))
     if page.is_post:
         with page.attempt():
-            return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms), {})
+            return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms), {}, {})
     shown = await with_schemas(partial(entry.cut, decoder_of(page)))
     return page.render("resend.html", entry=shown, **await _choices_for(page, entry, verify=names_topic))
 
@@ -70,7 +72,7 @@ async def edit(page: Page) -> Response:
     draft = await with_schemas(partial(record_form.Draft, entry.record, decoder_of(page)))
     if page.is_post:
         with page.attempt():
-            return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms))
+            return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms), draft.types)
     offered = await _choices_for(page, entry)
     fields = page.fields if page.is_post else draft.fields | {"topic": offered["target"]}
     return page.render("produce.html", fields=fields, entry=entry, draft=draft, formats=_FORMATS, **offered)
@@ -102,28 +104,36 @@ async def _record_at(page: Page) -> Entry:
     return entry
 
 
-async def _send_again(page: Page, entry: Entry, record: Record, schemas: dict[str, str]) -> Response:
+async def _send_again(
+    page: Page, entry: Entry, record: Record, schemas: dict[str, str], types: dict[str, str]
+) -> Response:
     topic = page.text("topic")
     # Producers hash keys differently, so reuse the original partition to keep the record with others of the same key.
     stays = topic == page.name and record.key == entry.record.key
-    return await _send(page, topic, record, schemas, entry.partition if stays else None)
+    return await _send(page, topic, record, schemas, types, entry.partition if stays else None)
 
 
-async def _encoded(page: Page, record: Record, schemas: dict[str, str]) -> Record:
+async def _encoded(page: Page, record: Record, schemas: dict[str, str], types: dict[str, str]) -> Record:
     for part, name in schemas.items():
         from kbroker.client.schemas.encoding import Encoder
 
         if getattr(record, part) is not None:
-            record = (await Encoder.open(page.required_catalog, part, name, page.name)).encoded(record)
+            encoder = await Encoder.open(page.required_catalog, part, name, page.name)
+            record = encoder.encoded(record, types.get(part, ""), _TO_CONVERT)
     return record
 
 
 async def _send(
-    page: Page, topic: str, typed: Record, schemas: dict[str, str], usual: int | None = None
+    page: Page,
+    topic: str,
+    typed: Record,
+    schemas: dict[str, str],
+    types: dict[str, str],
+    usual: int | None = None,
 ) -> Response:
     count = await page.partitions_of_target(topic)
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
-    record = await _encoded(page, typed, schemas)
+    record = await _encoded(page, typed, schemas, types)
     back = address("topics", page.name)
     if (
         partition is None
@@ -135,7 +145,7 @@ async def _send(
     async with Producer(page.cluster, topic, turn=turn, partitioner=partitioner_of(page)) as producer:
         if partition is None:
             partition = producer.any_partition() if record.key is None else producer.partition_of(record.key)
-        command = page.commands.producing(topic, partition, typed, schemas)
+        command = page.commands.producing(topic, partition, typed, schemas, types)
         if record.value is None and not page.is_confirmed:
             return page.confirm(
                 question=f"Send a tombstone to {topic}?",

@@ -28,12 +28,15 @@ class AvroCodec:
 
     def decode(self, data: bytes) -> Readable:
         """Return the JSON of a key or value."""
-        return Readable(self._reader.json_of(zigzag(len(data)) + data if self._is_raw else data))
+        return Readable(
+            self._reader.json_of(zigzag(len(data)) + data if self._is_raw else data),
+            self._reader.type_of(data),
+        )
 
-    def encode(self, text: str, message: str = "") -> Encoded:
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
         """Encode JSON text as Avro. If the whole schema is "string", unquoted text is accepted as the string itself."""
         value = _string_in(text) if self._schema.kind == "string" else parsed(text, Decimal)
-        data = avro_writing.bytes_of(self._schema, value, len(text))
+        data = avro_writing.bytes_of(self._schema, value, len(text), decoded_as)
         return Encoded(value.encode("latin-1") if self._is_raw else data)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kbroker.schemas.avro.types import Type
-from kbroker.schemas.data.avro_types import Logical, logical_of, named_branches
+from kbroker.schemas.data.avro_types import Logical, fallback_kind_of, kind_of, logical_of, named_branches
 from kbroker.schemas.data.codec import (
     DOUBLE,
     FLOAT,
@@ -77,7 +77,7 @@ class AvroReader:
 
     def __init__(self, schema: Type) -> None:
         self._named: dict[str, Read] = {}
-        self._read = self._reader_of(schema)
+        self._schema, self._read = schema, self._reader_of(schema)
 
     def json_of(self, data: bytes) -> bytes:
         """Return the JSON of a key or value."""
@@ -94,6 +94,11 @@ class AvroReader:
             raise BadData(f"it has {len(data) - source.at:,} extra bytes after its last field")
         return joined(source.pieces)
 
+    def type_of(self, data: bytes) -> str:
+        """Return the name of the schema's type, or for a union the name of the branch that valid `data` has."""
+        schema = self._schema
+        return (schema.inner[_Input(data).long()] if schema.kind == "union" else schema).label
+
     def _reader_of(self, schema: Type) -> Read:
         kind = schema.kind
         if logical := logical_of(schema):
@@ -108,8 +113,13 @@ class AvroReader:
         if kind == "map":
             return _blocks("{", _entry(self._reader_of(schema.inner[0])), "}")
         if kind == "union":
-            pairs = zip(schema.inner, named_branches(schema), strict=True)
-            return _choice([self._branch(branch, is_named=is_named) for branch, is_named in pairs], "a union")
+            pairs, kinds = (
+                zip(schema.inner, named_branches(schema), strict=True),
+                set(map(kind_of, schema.inner)),
+            )
+            return _choice(
+                [self._branch(branch, kinds, is_named=is_named) for branch, is_named in pairs], "a union"
+            )
         if schema.label in self._named:
             return self._named[schema.label]
         if kind == "enum":
@@ -117,7 +127,8 @@ class AvroReader:
             return self._named.setdefault(schema.label, _choice(symbols, f"the enum {schema.name}"))
         return self._record(schema)
 
-    def _branch(self, schema: Type, *, is_named: bool) -> Read:
+    def _branch(self, schema: Type, kinds: set[str], *, is_named: bool) -> Read:
+        """Return the reader of one branch of a union whose branches have the JSON types `kinds`."""
         inner, opening = self._reader_of(schema), f"{{{quoted(schema.label)}:"
 
         def read(source: _Input) -> None:
@@ -125,7 +136,16 @@ class AvroReader:
             inner(source)
             source.write("}")
 
-        return read if is_named else inner
+        def read_and_name_if_exceptional(source: _Input) -> None:
+            inner(source)
+            if source.pieces[-1].startswith('"') == (fallback == "string"):
+                source.pieces[-1] = f"{opening}{source.pieces[-1]}}}"
+
+        if is_named:
+            return read
+        # Without its name, the double NaN would look like the string "NaN" of another branch.
+        fallback = fallback_kind_of(schema)
+        return read_and_name_if_exceptional if fallback in kinds else inner
 
     def _record(self, schema: Type) -> Read:
         fields: list[tuple[str, Read]] = []

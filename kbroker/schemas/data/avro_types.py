@@ -86,6 +86,20 @@ def named_branches(union: Type) -> list[bool]:
     return [kind in shared for kind in kinds]
 
 
+def fallback_kind_of(schema: Type) -> str:
+    """Return the JSON type of a schema's exceptional values, or "" if it has none.
+
+    NaN and the infinities are shown as strings, and a date or time that is out of range is shown as its number.
+    """
+    if schema.kind in ("float", "double"):
+        return "string"
+    return "number" if schema.kind in ("int", "long") and logical_of(schema) else ""
+
+
+def is_uuid_string(schema: Type) -> bool:
+    return schema.kind == "string" and schema.properties.get("logicalType") == "uuid"
+
+
 def _date_text(days: int) -> str:
     return f'"{_EPOCH.date() + timedelta(days)}"'
 

@@ -4,13 +4,30 @@ from __future__ import annotations
 
 import difflib
 import math
+import re
 from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
-from kbroker.schemas.avro.types import NO_DEFAULT, Field, Type
-from kbroker.schemas.data.avro_types import kind_of, logical_of
-from kbroker.schemas.data.codec import DOUBLE, FLOAT, NOT_FINITE, TOO_DEEP, BadData, quoted, short, zigzag
+from kbroker.schemas.avro.types import NO_DEFAULT, PRIMITIVES, Field, Type
+from kbroker.schemas.data.avro_types import (
+    fallback_kind_of,
+    is_uuid_string,
+    kind_of,
+    logical_of,
+    named_branches,
+)
+from kbroker.schemas.data.codec import (
+    DOUBLE,
+    FLOAT,
+    NOT_FINITE,
+    TOO_DEEP,
+    BadData,
+    TypeMismatch,
+    quoted,
+    short,
+    zigzag,
+)
 
 # Limit on the values written or attempted for one input. Nested unions multiply the attempts, and nested defaults
 # multiply the values.
@@ -18,6 +35,9 @@ STEPS_MIN, STEPS_PER_CHARACTER = 20_000, 8
 # The maximum length, in characters, of the list of enum symbols in an error message.
 SYMBOLS_SHOWN_MAX = 200
 
+_UNNAMED = PRIMITIVES | {"array", "map"}
+# Java's deserializer needs the hyphens.
+_UUID = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 _BITS = {"int": 32, "long": 64}
 _KINDS = {
     type(None): "null",
@@ -39,14 +59,22 @@ class _Mismatch(Exception):
         self.path: list[str] = []
 
 
-def bytes_of(schema: Type, value: Any, characters: int) -> bytes:
+class _Ambiguous(_Mismatch):
+    """A value matches several branches of a union, so trying other branches further out would not help."""
+
+
+def bytes_of(schema: Type, value: Any, characters: int, decoded_as: str = "") -> bytes:
     """Encode a parsed JSON value, whose non-integer numbers are Decimals, as Avro.
 
-    `characters` is the length of the JSON text, and determines how much work the encoder may do.
+    `characters` is the length of the JSON text, and determines how much work the encoder may do. `decoded_as` is as
+    in `Codec.encode`.
     """
-    writer = _Writer(STEPS_MIN + STEPS_PER_CHARACTER * characters)
+    writer = _Writer(STEPS_MIN + STEPS_PER_CHARACTER * characters, may_guess=not decoded_as)
     try:
-        writer.write(schema, value)
+        if decoded_as:
+            writer.write_as(decoded_as, schema, value)
+        else:
+            writer.write(schema, value)
     except _Mismatch as error:
         path = "".join(reversed(error.path)).lstrip(".")
         near = difflib.get_close_matches(error.unknown, error.missing, n=1)
@@ -58,13 +86,37 @@ def bytes_of(schema: Type, value: Any, characters: int) -> bytes:
 
 
 class _Writer:
-    """Encodes one key or value into the buffer `out`."""
+    """Encodes one key or value into the buffer `out`.
 
-    def __init__(self, steps: int) -> None:
-        self.out, self._steps_left = bytearray(), steps
+    If a value matches several branches of a union, the first is written with `may_guess`, and otherwise it is an error.
+    """
+
+    def __init__(self, steps: int, *, may_guess: bool) -> None:
+        self.out, self._steps_left, self._may_guess = bytearray(), steps, may_guess
         # True while a field's default is written. Defaults give logical types as raw values and do not label union
         # branches.
         self._is_default = False
+
+    def write_as(self, name: str, schema: Type, value: Any) -> None:
+        """Write a value as the type `name`, which must be the schema itself or one of its branches."""
+        is_union = schema.kind == "union"
+        types = schema.inner if is_union else [schema]
+        found = [each for each in types if each.label == name] + [
+            each for each in types if name in each.aliases
+        ]
+        if not found and name not in _UNNAMED:
+            raise TypeMismatch(name, f"the schema has only {', '.join(each.label for each in types)}")
+        if isinstance(value, dict) and len(value) == 1:
+            (key,) = value
+            is_field = bool(found) and _may_have(found[0], key)
+            if key == name and (not is_field or (is_union and named_branches(schema)[types.index(found[0])])):
+                value = value[key]  # the decoder has wrapped the value in its name
+            elif is_union and not is_field and any(each.label == key for each in types):
+                found = []  # the user has named another branch
+        if found and is_union:
+            self._long(types.index(found[0]))
+        # An unnamed type that is not found may have been promoted, as from int to long.
+        self.write(found[0] if found else schema, value)
 
     def write(self, schema: Type, value: Any) -> None:
         self._steps_left -= 1
@@ -94,6 +146,7 @@ class _Writer:
             value = logical.stored(value)
         elif kind in ("bytes", "fixed") and isinstance(value, str):
             value = value.encode("latin-1")
+        _check_readable(schema, value)
         if kind == "null" and value is None:
             return
         if kind == "boolean" and isinstance(value, bool):
@@ -162,21 +215,49 @@ class _Writer:
 
     def _union(self, schema: Type, value: Any) -> None:
         """Write the first branch that matches `value`. If none matches, raise the error with the longest field path."""
-        start, errors = len(self.out), []
-        for index, content, is_likely in self._attempts(schema.inner, value):
-            try:
-                self._long(index)
-                return self.write(schema.inner[index], content)
-            except _Mismatch as error:
-                del self.out[start:]
-                if is_likely:
-                    errors.append(error)
+        start, errors, attempts = len(self.out), [], self._attempts(schema.inner, value)
+        for at, (index, content, is_likely) in enumerate(attempts):
+            if (error := self._try(schema, index, content)) is None:
+                # A value that names its branch was unwrapped, and is not a guess.
+                if content is value and not (self._may_guess or self._is_default):
+                    self._refuse_rivals(schema, index, value, attempts[at + 1 :])
+                return
+            del self.out[start:]
+            if is_likely:
+                errors.append(error)
         if errors:
             raise max(errors, key=lambda error: len(error.path))
         raise _Mismatch(
             f"{_shown(value)} does not match any of "
             f"{short(', '.join(each.label for each in schema.inner), 200)}"
         )
+
+    def _try(self, union: Type, index: int, value: Any) -> _Mismatch | None:
+        """Write `value` as one branch of a union, and return the error if it does not match."""
+        try:
+            self._long(index)
+            self.write(union.inner[index], value)
+        except _Ambiguous:
+            raise
+        except _Mismatch as error:
+            return error
+        return None
+
+    def _refuse_rivals(
+        self, union: Type, chosen: int, value: Any, others: list[tuple[int, Any, bool]]
+    ) -> None:
+        """Raise if a decoder could also have printed `value` for one of the `others`."""
+        end = len(self.out)
+        for index, content, is_likely in others:
+            rival = union.inner[index]
+            # This union wraps only exceptional values, so other objects of that form belong to the chosen branch.
+            is_plausible = content is value or fallback_kind_of(rival) == _KINDS[type(content)]
+            if is_likely and is_plausible and self._try(union, index, content) is None:
+                raise _Ambiguous(
+                    f"{_shown(value)} matches both {union.inner[chosen].label} and {rival.label}. Use the "
+                    f"record's original schema, or specify the branch, as in {{{quoted(rival.label)}: ...}}"
+                )
+            del self.out[end:]
 
     def _attempts(self, branches: list[Type], value: Any) -> list[tuple[int, Any, bool]]:
         """Return the branches to try, in order, as (branch index, value to write, whether a match is likely)."""
@@ -189,12 +270,10 @@ class _Writer:
             return alike + others
         ((name, content),) = value.items()
         named = [(index, content, True) for index, branch in enumerate(branches) if branch.label == name]
-        if alike and len(set(kinds)) == len(kinds):
+        if alike and len(set(kinds)) == len(kinds) and _may_have(branches[alike[0][0]], name):
             # This union's objects need no {"name": value} wrapper. If the single key can be a map key or a field name
             # of the object branch, try that branch before treating the key as a branch name.
-            branch = branches[alike[0][0]]
-            if branch.kind == "map" or name in branch.fields:
-                return alike + named
+            return alike + named
         return named + alike
 
     def _sized(self, data: bytes) -> None:
@@ -203,6 +282,21 @@ class _Writer:
 
     def _long(self, number: int) -> None:
         self.out += zigzag(number)
+
+
+def _may_have(schema: Type, key: str) -> bool:
+    """Return whether a JSON object of this type can have a key."""
+    return schema.kind == "map" or key in schema.fields
+
+
+def _check_readable(schema: Type, stored: Any) -> None:
+    """Raise ValueError, TypeError or OverflowError if deserializers cannot convert a value to its logical type."""
+    if not schema.properties:
+        return
+    if schema.kind in _BITS and (logical := logical_of(schema)):
+        logical.shown(_whole(stored, _BITS[schema.kind]))
+    elif is_uuid_string(schema) and not _UUID.fullmatch(stored):
+        raise ValueError
 
 
 def _whole(value: Any, bits: int) -> int:
@@ -228,6 +322,8 @@ def _shown(value: Any) -> str:
 def _expected(schema: Type) -> str:
     if logical := logical_of(schema):
         return logical.example
+    if is_uuid_string(schema):
+        return 'a UUID such as "95b11a16-6e11-49f6-a331-3cf50d71d3ef"'
     if schema.kind in _BITS:
         return f"a {_BITS[schema.kind]}-bit integer"
     if schema.kind == "enum":

@@ -17,6 +17,9 @@ DATA_BYTES_MAX = 1 << 20
 # Decoding may produce `VALUES_MIN` values plus `VALUES_PER_BYTE` for each input byte, up to `VALUES_MAX`.
 VALUES_MIN, VALUES_PER_BYTE, VALUES_MAX = 10_000, 32, 300_000
 JSON_CHARACTERS_MAX = 8 << 20
+# The CPU time limit for encoding one key or value, plus an extra time per MiB. A schema's regular expressions and
+# alternatives can otherwise take unbounded time.
+SECONDS, SECONDS_PER_MIB = 2.0, 2.0
 SHOWN_CHARACTERS_MAX = 60  # maximum length of a value that is quoted in an error message
 TOO_DEEP = "it is nested too deeply"
 TOO_MANY_VALUES = "it expands to more values than the decoder allows for data of this size"
@@ -31,11 +34,19 @@ class BadData(ValueError):
     """Binary data or JSON does not match its schema or exceeds a limit. The message explains why."""
 
 
+class TypeMismatch(BadData):
+    """The schema cannot give the data the type that the data had when it was decoded."""
+
+    def __init__(self, decoded_as: str, but: str) -> None:
+        super().__init__(f"its type is {short(decoded_as, 200)}, but {short(but, 300)}")
+
+
 class Readable(NamedTuple):
     """A decoded key or value, as UTF-8 JSON."""
 
     json: bytes
-    message: str = ""  # the full name of a Protobuf message
+    # The full name of the Protobuf message, the Avro type or top-level union branch, or the title of the JSON Schema.
+    type_name: str = ""
     left_out: str = ""  # a note for the user if some of the data is missing from the JSON
 
 
@@ -56,8 +67,17 @@ class Codec(Protocol):
     def decode(self, data: bytes) -> Readable:
         """Decode the bytes that follow the schema id in a key or value."""
 
-    def encode(self, text: str, message: str = "") -> Encoded:
-        """Encode JSON text. For Protobuf, `message` names the message type, and defaults to the first in the schema."""
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
+        """Encode JSON text. For Protobuf, `message` names the message type, and defaults to the first in the schema.
+
+        `decoded_as` is the `type_name` of the `Readable` that the text came from, possibly of another schema. The result
+        then has that type, and no union branch is guessed.
+        """
+
+
+def seconds_allowed(size: int) -> float:
+    """Return the CPU time limit for encoding `size` bytes or characters."""
+    return SECONDS + SECONDS_PER_MIB * (size >> 20)
 
 
 def values_allowed(data: bytes) -> int:

@@ -5,7 +5,15 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any
 
-from kbroker.schemas.data.codec import TOO_DEEP, BadData, Encoded, Readable, parsed, short
+from kbroker.schemas.data.codec import (
+    TOO_DEEP,
+    BadData,
+    Encoded,
+    Readable,
+    TypeMismatch,
+    parsed,
+    short,
+)
 from kbroker.schemas.numbers import ExactFloat, ExactInt
 
 ERRORS_MAX = 20  # the most relevant of this many validation errors is reported
@@ -15,26 +23,34 @@ MESSAGE_CHARACTERS_MAX = 300
 class JsonCodec:
     """Validates JSON with a `jsonschema` validator.
 
-    The caller must limit the time, since a schema's regex can be very slow.
+    The caller must limit the time, since a schema's alternatives can be very slow.
     """
 
     def __init__(self, validator: Any) -> None:
         self._validator = validator
+        # Confluent's serializers use the title as the record's name. A schema with alternatives has several types.
+        schema = validator.schema if isinstance(validator.schema, dict) else {}
+        title = None if schema.keys() & {"oneOf", "anyOf"} else schema.get("title")
+        self._title = title if isinstance(title, str) and title.isprintable() else ""
 
     def decode(self, data: bytes) -> Readable:
         """Return the data without validating it, so that a record that violates its schema can still be displayed."""
-        return Readable(data)
+        return Readable(data, self._title)
 
-    def encode(self, text: str, message: str = "") -> Encoded:
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
         """Validate JSON text against the schema, and return the text as UTF-8."""
         from jsonschema.exceptions import best_match
 
+        if decoded_as and self._title not in ("", decoded_as):
+            raise TypeMismatch(decoded_as, f"the schema has the title {self._title}")
         value = parsed(text, ExactFloat, ExactInt, _refuse)
         try:
             error = best_match(islice(self._validator.iter_errors(value), ERRORS_MAX))
             data = text.strip().encode()
         except RecursionError:
             raise BadData(TOO_DEEP) from None
+        except BadData:
+            raise
         except Exception as failure:  # noqa: BLE001 - jsonschema can raise any exception for an unusual schema
             raise BadData(f"it cannot be validated: {short(str(failure), MESSAGE_CHARACTERS_MAX)}") from None
         if error is not None:

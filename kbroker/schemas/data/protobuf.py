@@ -14,12 +14,13 @@ from kbroker.schemas.data.codec import (
     BadData,
     Encoded,
     Readable,
+    TypeMismatch,
     parsed,
     short,
     values_allowed,
     zigzag,
 )
-from kbroker.schemas.data.protobuf_json import json_of
+from kbroker.schemas.data.protobuf_json import WELL_KNOWN, WRAPPERS, json_of
 from kbroker.schemas.numbers import ExactFloat
 
 # The parser allocates memory for every field of every nested message, although an empty message takes only two bytes.
@@ -27,6 +28,7 @@ from kbroker.schemas.numbers import ExactFloat
 FIELDS_MAX = 8_000_000
 INDEXES_MAX = 100  # maximum number of message indexes, one for each level of nested declarations
 MESSAGE_CHARACTERS_MAX = 300
+_WRAPPERS_FILE = "google/protobuf/wrappers.proto"
 
 
 class ProtobufCodec:
@@ -52,25 +54,29 @@ class ProtobufCodec:
         self._check_room(data)
         try:
             message = message_factory.GetMessageClass(descriptor).FromString(data[start:])
-            text = json_of(message, values, self._check_room)
+            text, left_out = json_of(message, values, self._check_room)
         except (DecodeError, UnicodeDecodeError):
             raise BadData(
                 f"it is not a valid {descriptor.full_name}, or is nested more than 100 levels deep"
             ) from None
         except RecursionError:
             raise BadData(TOO_DEEP) from None
-        size = len(message.SerializePartialToString())
-        message.DiscardUnknownFields()
-        unknown = size - len(message.SerializePartialToString())
-        left_out = f"{unknown:,} of its bytes are in fields that its schema does not have" if unknown else ""
         return Readable(text, descriptor.full_name, left_out)
 
-    def encode(self, text: str, message: str = "") -> Encoded:
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
         """Encode JSON text as Protobuf. Field names may be spelled as in the .proto file or in camel case."""
-        indexes = self._indexes_of(message)
+        if decoded_as and decoded_as not in self._indexes:
+            raise TypeMismatch(decoded_as, f"the schema has only {', '.join(self._indexes) or 'other types'}")
+        indexes = self._indexes_of(message or decoded_as)
+        if decoded_as and indexes != self._indexes[decoded_as]:
+            raise TypeMismatch(decoded_as, f"the message {message} was specified")
         descriptor, value = self._by_indexes[indexes], parsed(text, ExactFloat)
-        if not isinstance(value, dict):
+        if not isinstance(value, dict) and descriptor.full_name not in WELL_KNOWN:
             raise BadData(f"it is not an object with the fields of {descriptor.full_name}")
+        # The library recognizes a wrapper by its file's name, which is lost when that file is registered as a schema.
+        is_renamed_wrapper = descriptor.full_name in WRAPPERS and descriptor.file.name != _WRAPPERS_FILE
+        if is_renamed_wrapper and not isinstance(value, dict):
+            value = {"value": value}
         built = message_factory.GetMessageClass(descriptor)()
         try:
             json_format.ParseDict(value, built, descriptor_pool=self._file.pool)

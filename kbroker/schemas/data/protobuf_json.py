@@ -6,6 +6,7 @@ defaults. The library's printer is not used, because it has no size limit and fa
 
 from __future__ import annotations
 
+import math
 from base64 import b64encode
 from collections.abc import Callable
 from functools import lru_cache
@@ -21,10 +22,11 @@ ANY_DEPTH_MAX = 8
 
 _KNOWN = "google.protobuf."
 _AS_STRING = {f"{_KNOWN}{name}" for name in ("Timestamp", "Duration", "FieldMask")}
-_WRAPPED = ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes", "List")
-_AS_ONLY_FIELD = {f"{_KNOWN}{name}Value" for name in _WRAPPED} | {f"{_KNOWN}Struct"}
+_WRAPPED = ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
+WRAPPERS = {f"{_KNOWN}{name}Value" for name in _WRAPPED}
+_AS_ONLY_FIELD = {*WRAPPERS, f"{_KNOWN}ListValue", f"{_KNOWN}Struct"}
 _ANY, _VALUE = f"{_KNOWN}Any", f"{_KNOWN}Value"
-_WELL_KNOWN = {*_AS_STRING, *_AS_ONLY_FIELD, _ANY, _VALUE}
+WELL_KNOWN = {*_AS_STRING, *_AS_ONLY_FIELD, _ANY, _VALUE}
 
 
 class _Field(NamedTuple):
@@ -37,11 +39,23 @@ class _Field(NamedTuple):
     text_of: Callable[[Any], str] | None  # formats a value as JSON; None if the values are messages
 
 
-def json_of(message: Any, values_max: int, check_room: Callable[[bytes], None]) -> bytes:
-    """Return a message as JSON. `check_room` is called before an Any is parsed, and raises if parsing it is too costly."""
+def json_of(message: Any, values_max: int, check_room: Callable[[bytes], None]) -> tuple[bytes, str]:
+    """Return a message as JSON, and a note if the JSON does not represent all of it. Discards its unknown fields.
+
+    `check_room` is called before an Any is parsed, and raises if parsing it is too costly.
+    """
     printer = _Printer(values_max, check_room)
     printer.message(message)
-    return joined(printer.pieces)
+    if unknown := printer.unknown_bytes + _discard_unknown_fields(message):
+        return joined(printer.pieces), f"{unknown:,} of its bytes are in fields that its schema does not have"
+    return joined(printer.pieces), printer.left_out
+
+
+def _discard_unknown_fields(message: Any) -> int:
+    """Discard the fields that a message's schema does not have, and return their size in bytes."""
+    size = len(message.SerializePartialToString())
+    message.DiscardUnknownFields()
+    return size - len(message.SerializePartialToString())
 
 
 class _Printer:
@@ -51,10 +65,12 @@ class _Printer:
         self.pieces: list[str] = []
         self._write, self._values_left, self._check_room = self.pieces.append, values_max, check_room
         self._any_depth = 0
+        self.unknown_bytes = 0  # the size of the unknown fields inside Any messages
+        self.left_out = ""
 
     def message(self, message: Any, opening: str = "{") -> None:
         descriptor = message.DESCRIPTOR
-        if descriptor.full_name in _WELL_KNOWN and self._well_known(message):
+        if descriptor.full_name in WELL_KNOWN and self._well_known(message):
             return
         fields, separator = _fields_of(descriptor), "" if opening == "{" else ","
         self._count(len(fields))
@@ -104,7 +120,10 @@ class _Printer:
             except (ValueError, OverflowError):
                 return False
         elif name == _VALUE:
-            chosen = message.WhichOneof("kind") or "null_value"
+            chosen = message.WhichOneof("kind")
+            if chosen is None or not math.isfinite(message.number_value):
+                self.left_out = f"a {_VALUE} is unset, NaN or infinite, which JSON cannot represent"
+            chosen = chosen or "null_value"
             self._field(next(each for each in fields if each.name == chosen), getattr(message, chosen))
         else:
             self._field(fields[0], getattr(message, fields[0].name))
@@ -117,18 +136,21 @@ class _Printer:
         except KeyError:
             descriptor = None
         if descriptor is None or self._any_depth == ANY_DEPTH_MAX:
+            if descriptor is not None:
+                self.left_out = f"an Any inside {ANY_DEPTH_MAX} others is not decoded"
             self._write(f'{opening},"value":{_base64(message.value)}}}' if message.ByteSize() else "{}")
             return True
         self._check_room(message.value)
         content = message_factory.GetMessageClass(descriptor).FromString(message.value)
         self._any_depth += 1
-        if descriptor.full_name in _WELL_KNOWN:
+        if descriptor.full_name in WELL_KNOWN:
             self._write(f'{opening},"value":')
             self.message(content)
             self._write("}")
         else:
             self.message(content, opening)
         self._any_depth -= 1
+        self.unknown_bytes += _discard_unknown_fields(content)
         return True
 
     def _count(self, values: int) -> None:

@@ -1,0 +1,265 @@
+"""`consume -o json | produce -i json` makes an exact copy, or fails. The random records come from a fixed seed."""
+
+import gzip
+import io
+import json
+import math
+import random
+import struct
+
+import fastavro
+import msgspec
+import pytest
+
+from kbroker.client.decoding.names import FORMATS
+from kbroker.testing import SchemaRegistry
+from tests.support.fuzzing import SEED
+
+pytestmark = pytest.mark.slow
+
+RECORDS = 40
+EVENTS = ("Placed", "Cancelled", "Shipped")
+PROTO = 'syntax = "proto3"; package shop;' + "".join(
+    f"message {name} {{ string id = 1; double total = 2; }}" for name in EVENTS
+)
+AVRO = {
+    name: {
+        "type": "record",
+        "name": f"shop.{name}",
+        "fields": [
+            {"name": "id", "type": "string"},
+            {"name": "total", "type": ["null", "string", "double"]},
+            {"name": "count", "type": ["int", "long"]},
+        ],
+    }
+    for name in EVENTS
+}
+
+
+@pytest.fixture(scope="module")
+def registry(broker):
+    with SchemaRegistry(broker, topic="_schemas-of-copies") as running:
+        yield running
+    broker.delete_topic("_schemas-of-copies")
+
+
+@pytest.fixture
+def register(cli, registry, monkeypatch, tmp_path):
+    """Return a function that registers a schema, and returns the prefix of its records."""
+    monkeypatch.setenv("KBROKER_SCHEMA_REGISTRY", registry.url)
+
+    def register(subject, schema, kind):
+        (file := tmp_path / "schema").write_text(schema if kind == "protobuf" else json.dumps(schema))
+        id = cli("schema", "register", subject, file, "-t", kind, "-o", "json").json["id"]
+        return b"\0" + id.to_bytes(4)
+
+    return register
+
+
+@pytest.fixture
+def copy(broker, topic):
+    return broker.create_topic(f"{topic}-copy", partitions=3)
+
+
+def text_of(chance):
+    return "".join(chance.choices('aZ0 ë&/\\"\n\t\u2028😀', k=chance.randrange(6)))
+
+
+def json_of(chance):
+    """Return JSON with the escapes and the layout that different libraries write."""
+    text = json.dumps(
+        {"id": text_of(chance)}, ensure_ascii=chance.random() < 0.5, indent=chance.choice([None, 1])
+    )
+    return (
+        text.replace("&", chance.choice(["&", "\\u0026"])).replace("/", chance.choice(["/", "\\/"])).encode()
+    )
+
+
+def reversible(chance):
+    """Return one random sample of each format that `produce` can write."""
+    return [
+        None,
+        b"",
+        text_of(chance).encode(),
+        json_of(chance),
+        b"\xef\xbb\xbf" + json_of(chance) + b"\r\n",
+        b' [1.0e0, NaN, "\\ud83d"] ',
+        b"Zo\xeb",
+        *(chance.randrange(-100, 100).to_bytes(size, signed=True) for size in (1, 2, 4, 8)),
+        *(
+            struct.pack(form, chance.choice([-0.0, math.inf, math.nan, chance.random()]))
+            for form in (">f", ">d")
+        ),
+        b"\xfd" + chance.randbytes(15),
+    ]
+
+
+def irreversible(chance):
+    """Return one random sample of each format whose text does not determine its bytes."""
+    return [
+        gzip.compress(json_of(chance), mtime=1),
+        gzip.compress(b"\xfd\0", mtime=1),
+        msgspec.msgpack.encode({"id": text_of(chance)}),
+        f"hello{text_of(chance)}".encode("utf-16"),
+        b'{"schema": null, "payload": %s}' % json_of(chance),
+        b"\x7f\xc0\x00\x01",
+        b"\0\0\1\2\3" + json_of(chance),
+    ]
+
+
+def headers_of(chance):
+    samples = reversible(chance) + irreversible(chance)
+    return [(chance.choice(["a", "b", "", "é="]), chance.choice(samples)) for _ in range(chance.randrange(4))]
+
+
+def contents(broker, topic):
+    return sorted(
+        ((each.partition, each.offset), each.timestamp, each.key, each.value, each.headers)
+        for each in broker.records(topic)
+    )
+
+
+def avro_event(chance, name):
+    total = chance.choice([None, "NaN", text_of(chance), math.nan, -math.inf, -0.0, chance.random()])
+    event = {"id": text_of(chance), "total": total, "count": (chance.choice(["int", "long"]), 7)}
+    fastavro.schemaless_writer(out := io.BytesIO(), AVRO[name], event)
+    return out.getvalue()
+
+
+def events_of(kind, chance, register, topic):
+    """Register the subject of a topic, and return random values with the bytes that their copies must have."""
+    subject, indexes = f"{topic}-value", [chance.randrange(len(EVENTS)) for _ in range(RECORDS)]
+    if kind == "protobuf":
+        frame = register(subject, PROTO, kind)
+        ids = [f"A{text_of(chance)}".encode() for _ in indexes]
+        values = [
+            frame + (bytes([2, 2 * index]) if index else b"\0") + bytes([10, len(id)]) + id
+            for index, id in zip(indexes, ids, strict=True)
+        ]
+        return [(each, each) for each in values]
+    if kind == "json":
+        schemas = [{"title": name, "type": "object"} for name in EVENTS]
+        frame = register(subject, {"title": "Event", "anyOf": schemas}, kind)
+        contents = [(index, b"", json_of(chance)) for index in indexes]
+    else:
+        schemas = list(AVRO.values())
+        frame = register(subject, schemas, kind)
+        contents = [(index, bytes([2 * index]), avro_event(chance, EVENTS[index])) for index in indexes]
+    # An event is written with its own schema, or with the union of all schemas.
+    own = [register(f"{topic}-{name}", each, kind) for name, each in zip(EVENTS, schemas, strict=True)]
+    return [
+        (chance.choice([own[index], frame + branch]) + content, frame + branch + content)
+        for index, branch, content in contents
+    ]
+
+
+@pytest.mark.parametrize("kind", ["avro", "protobuf", "json"])
+def test_events_keep_their_types_and_values_and_all_else_keeps_its_bytes(
+    cli, broker, registry, register, topic, copy, kind
+):
+    chance = random.Random(SEED)
+    expected = dict(events := [*events_of(kind, chance, register, topic), (None, None)])
+    keys = [each for _ in events for each in reversible(chance)]
+    for (value, _), key in zip(events, keys, strict=False):
+        broker.produce(topic, value, key=key, headers=headers_of(chance), partition=chance.randrange(3))
+
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).out
+    cli("produce", copy, "-i", "json", "--value-schema", f"{topic}-value", stdin=lines.encode())
+
+    originals = contents(broker, topic)
+    assert len(events) == len(originals)
+    assert [(*rest, expected[value], headers) for *rest, value, headers in originals] == contents(
+        broker, copy
+    )
+
+
+@pytest.mark.parametrize("format", [None, *FORMATS])
+def test_a_key_and_value_without_a_schema_keep_their_bytes_or_are_refused(cli, broker, topic, copy, format):
+    chance = random.Random(f"{SEED} {format}")
+    exact = reversible(chance)
+    samples = exact + irreversible(chance)
+    for each in samples:
+        broker.produce(topic, each, key=each, headers=headers_of(chance), partition=0)
+    options = ("--key-as", format, "--value-as", format) if format else ()
+
+    lines = cli("consume", topic, "-e", "-o", "json", *options).out.encode().splitlines()
+    runs = [cli("produce", copy, "-i", "json", stdin=line, code=None) for line in lines]
+
+    copied = [each[1:] for each, run in zip(contents(broker, topic), runs, strict=True) if run.code == 0]
+    assert copied == [each[1:] for each in contents(broker, copy)]
+    assert all("to copy the original bytes" in run.err for run in runs if run.code)
+    # These formats also decode samples of other formats. A negative integer, for example, is a NaN with a payload.
+    if format not in ("utf-16", "msgpack", "confluent", "float"):
+        assert [] == [each for each, run in zip(exact, runs, strict=False) if run.code]
+
+
+def refusal(cli, registry, topic, *options):
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).out
+    return " ".join(cli("produce", topic, "-i", "json", *options, stdin=lines.encode(), code=1).err.split())
+
+
+@pytest.mark.parametrize(
+    ("kind", "own", "other", "content"),
+    [
+        ("avro", AVRO["Cancelled"], AVRO["Placed"], b"\2A\0\0\0"),
+        ("protobuf", PROTO, PROTO.replace("Cancelled", "Paid"), b"\2\2\n\1A"),
+        ("json", {"title": "shop.Cancelled"}, {"title": "shop.Placed"}, b"{}"),
+    ],
+    ids=["avro", "protobuf", "json"],
+)
+def test_an_event_gets_another_type_only_if_its_line_names_none(
+    cli, broker, registry, register, topic, copy, kind, own, other, content
+):
+    broker.produce(topic, register(topic, own, kind) + content)
+    frame = register(copy, other, kind)
+
+    error = refusal(cli, registry, topic, "--value-schema", copy)
+    line = cli("consume", topic, "-e", "-o", "json", "--value-as", "auto").json
+    assert "shop.Cancelled" == line.pop("value_type")
+    cli("produce", copy, "-i", "json", "--value-schema", copy, stdin=json.dumps(line).encode())
+
+    assert "its type is shop.Cancelled, but the schema has" in error
+    assert "remove the field value_type" in error
+    assert [frame + content.replace(b"\2\2", b"\0")] == [each.value for each in broker.records(copy)]
+
+
+@pytest.mark.parametrize(
+    ("value", "message", "words"),
+    [
+        (b"FRAME\2\2\n\1A", "#Placed", "its type is shop.Cancelled, but the message Placed was specified"),
+        (b"FRAME\0\n\1A\x18\7", "", "because 2 of its bytes are in fields that its schema does not have"),
+        (b'\0\0\1\2\3{"id": "A"}', "", "because its schema could not be used"),
+        (b'{"id": "A"}', "", "printed as json, without a schema. Omit --value-schema"),
+        (b"\xfd\xfd", "", "printed as hex, without a schema. Omit --value-schema"),
+    ],
+)
+def test_a_value_that_the_schema_would_change_is_refused(
+    cli, broker, registry, register, topic, value, message, words
+):
+    broker.produce(topic, value.replace(b"FRAME", register(topic, PROTO, "protobuf")))
+
+    assert words in refusal(cli, registry, topic, "--value-schema", topic + message)
+    assert 1 == len(broker.records(topic))
+
+
+def test_a_key_is_not_written_in_another_format_or_without_its_compression(
+    cli, broker, registry, register, topic, copy
+):
+    broker.produce(topic, None, key=b"\0\0\0\7")
+    broker.produce(copy, None, key=gzip.compress(register(topic, "string", "avro") + b"\4k1"))
+
+    assert "in the format int32, not int64" in refusal(cli, registry, topic, "--key-as", "int64")
+    assert "decoded from gzip" in refusal(cli, registry, copy, "--key-schema", topic)
+
+
+def test_a_key_of_a_protobuf_wrapper_type_is_copied(cli, broker, registry, register, topic, copy):
+    wrappers = 'syntax = "proto3"; package google.protobuf; message Int64Value { int64 value = 1; } '
+    frame = register(topic, wrappers + "message StringValue { string value = 1; }", "protobuf")
+    for key in (b"\2\2\n\2k1", b"\2\2", b"\0\x08\7"):
+        broker.produce(topic, "a", key=frame + key, partition=0)
+
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url)
+    cli("produce", copy, "-i", "json", "--key-schema", topic, stdin=lines.out.encode())
+
+    assert ['"k1"', '""', "7"] == [each["key"] for each in lines.lines]
+    assert contents(broker, topic) == contents(broker, copy)
