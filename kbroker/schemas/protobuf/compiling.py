@@ -1,7 +1,7 @@
 """Compile a schema and its references, each given as .proto text or as a base64 descriptor, into validated descriptors.
 
 Reference names are user input, so they are never used as paths. Each reference gets a numbered file name, and the
-imports are rewritten to match.
+imports are rewritten to match. If protoc rejects a text, the compilation is repeated with the repairs of `repairs.py`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from kbroker.schemas.errors import INVALID_REFERENCE, UNDEFINED, InvalidSchema, SchemaTooLarge
 from kbroker.schemas.json_text import shown
-from kbroker.schemas.protobuf import built_in
+from kbroker.schemas.protobuf import built_in, repairs
 from kbroker.schemas.protobuf.evolution import descriptors
 from kbroker.schemas.protobuf.java_text import Translation, translate
 from kbroker.schemas.protobuf.literals import COMMENT, STRING, unquoted
@@ -25,6 +25,9 @@ from kbroker.schemas.protobuf.protoc import PROTOC
 _MAIN = "schema.proto"
 # The file passed to protoc. It only imports the main file, which may be a descriptor instead of a text file.
 _ROOT = "root.proto"
+# The maximum number of protoc runs for one compilation. protoc reports only a few errors at a time, so each run may reveal
+# another shadowed option name. After the last run, its errors are reported.
+_RUNS_MAX = 6
 _BASE64 = re.compile(r"[A-Za-z0-9+/\r\n]++={0,2}")
 _GAP = rf"(?:\s|{COMMENT})*+"
 _IMPORT = re.compile(rf"{COMMENT}|{STRING}|(?<!\w)(import{_GAP}(?:(?:public|weak|option){_GAP})?)({STRING})")
@@ -50,15 +53,27 @@ class Compiled(NamedTuple):
 
     files: list[FileDescriptorProto]
     translation: Translation  # the result of `java_text.translate` for the schema's own text
+    has_shadowed_options: bool  # whether protoc accepted the schema's own text only after dots were added
 
 
-def compile_files(text: str, references: Mapping[str, str]) -> Compiled:
-    return _Compilation(references).run(text)
+def compile_files(text: str, references: Mapping[str, str], *, is_stored: bool) -> Compiled:
+    """Compile a schema. `is_stored` means that a registry has already stored the text, as it has all references."""
+    try:
+        return _Compilation(references).run(text)
+    except InvalidSchema:
+        repaired = {name: repairs.from_karapace(each) for name, each in references.items()}
+        own = repairs.from_karapace(text) if is_stored else text
+        if (own, repaired) == (text, references):
+            raise
+    return _Compilation(repaired).run(own)
 
 
 class _Compilation:
     def __init__(self, references: Mapping[str, str]) -> None:
         self._references = references
+        self._shadowed: set[tuple[str, str]] = (
+            set()
+        )  # each path, with a first word of its shadowed option names
         self._paths: dict[str, str] = {}  # import name -> the path that protoc sees
         self._waiting: list[tuple[str, str]] = []
         self._texts = {_ROOT: f'syntax = "proto3"; import public "{_MAIN}";'.encode()}
@@ -73,8 +88,7 @@ class _Compilation:
             self._add(*self._waiting.pop())
         names = {path: name for name, path in self._paths.items()}
         try:
-            compiled = PROTOC.compile(_ROOT, self._texts, self._descriptors.SerializeToString())
-            files = list(FileDescriptorSet.FromString(compiled).file)[:-1]
+            files = list(FileDescriptorSet.FromString(self._compile()).file)[:-1]
         except InvalidSchema as error:
             raise _refusal(str(error), names) from None
         except DecodeError:
@@ -86,7 +100,21 @@ class _Compilation:
             file.name = names[file.name]
             _rename_imports(file, names.__getitem__)
         _order_messages(files[-1], self._translation.orders)
-        return Compiled(files, self._translation)
+        return Compiled(files, self._translation, any(path == _MAIN for path, _ in self._shadowed))
+
+    def _compile(self) -> bytes:
+        descriptors = self._descriptors.SerializeToString()
+        for _ in range(_RUNS_MAX - 1):
+            try:
+                return PROTOC.compile(_ROOT, self._texts, descriptors)
+            except InvalidSchema as error:
+                found = {each for each in repairs.shadowed_in(str(error)) if each[0] in self._texts}
+                if found <= self._shadowed:
+                    raise
+            self._shadowed |= found
+            for path, word in found:
+                self._texts[path] = repairs.with_rooted_options(self._texts[path].decode(), word).encode()
+        return PROTOC.compile(_ROOT, self._texts, descriptors)
 
     def _add(self, path: str, text: str) -> None:
         if is_descriptor(text):

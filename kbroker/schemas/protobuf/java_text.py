@@ -7,20 +7,14 @@ Editions file as proto2 with the option `features`. Any other text is left uncha
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
-from functools import cached_property
 from typing import NamedTuple
 
 from kbroker.schemas.limits import NAME_CHARACTERS_MAX
 from kbroker.schemas.protobuf.literals import COMMENT, STRING
+from kbroker.schemas.protobuf.text_blocks import Block, Edits, Statement, blocks_of, is_block, words_of
 
-# Text that is nested more deeply is left to protoc, which has a much lower limit and reports the location.
-_DEPTH_MAX = 100
-# The Java client's output has fewer tokens even at the maximum schema size. Text with more is left to protoc.
-_TOKENS_MAX = 300_000
 _KEY_TYPE = re.compile(r"bool|string|[us]?int(?:32|64)|s?fixed(?:32|64)")
 _MAY_BE_JAVAS = re.compile(r"map_entry|features|= -")
-_TOKEN = re.compile(rf"{COMMENT}|({STRING}|[\w.]++|\S)")
 
 _BYTES_FIELD = r"bytes \w++ = \d++ \["
 _RAW = r"""(?:[^"'\\\n]|\\.){0,20000}"""  # bounded, because the regex engine needs memory for each repetition
@@ -49,36 +43,11 @@ class Translation(NamedTuple):
     is_edition: bool = False
 
 
-class _Token(NamedTuple):
-    text: str
-    start: int
-
-    @property
-    def end(self) -> int:
-        return self.start + len(self.text)
-
-
-_Statement = list[_Token]
-
-
-@dataclass
-class _Block:
-    head: _Statement
-    outer: tuple[str, ...]  # the names of the enclosing blocks, outermost first
-    statements: list[_Statement] = field(default_factory=list)
-    blocks: list[_Block] = field(default_factory=list)
-    end: int = 0
-
-    @cached_property
-    def path(self) -> tuple[str, ...]:
-        return (*self.outer, self.head[1].text) if self.head else ()
-
-
 def translate(text: str) -> Translation:
     """Rewrite the Java client's constructs in a .proto text. A text without them is returned unchanged."""
     if "default = " in text:
         text = _BYTES_DEFAULT.sub(_quoted_default, text)
-    blocks = _blocks_of(text) if _MAY_BE_JAVAS.search(text) else []
+    blocks = blocks_of(text) if _MAY_BE_JAVAS.search(text) else []
     return _Translator(text, blocks).run() if blocks else Translation(text, {})
 
 
@@ -87,46 +56,12 @@ def _quoted_default(found: re.Match[str]) -> str:
     return found[0] if last is None else f'{found[last - 1]}"{found[last]}"'
 
 
-def _blocks_of(text: str) -> list[_Block]:
-    """Return the file's top-level block and all blocks in it, or an empty list if the text is malformed or too complex."""
-    blocks = [_Block([], ())]
-    open_blocks, statement, depth = blocks[:], _Statement(), 0
-    for count, found in enumerate(_TOKEN.finditer(text)):
-        if count > _TOKENS_MAX:
-            return []
-        if (word := found[1]) is None:
-            continue
-        token = _Token(word, found.start())
-        # Brackets and braces in an option's value belong to the statement, and do not open a block.
-        if depth or word == "[" or (word == "{" and statement and statement[-1].text == "="):
-            depth += (word in ("[", "{")) - (word in ("]", "}"))
-            statement.append(token)
-        elif word == ";":
-            open_blocks[-1].statements += [[*statement, token]] if statement else []
-            statement = []
-        elif word == "{":
-            if len(statement) < 2 or len(open_blocks) > _DEPTH_MAX:
-                return []
-            blocks.append(_Block(statement, open_blocks[-1].path))
-            open_blocks[-1].blocks.append(blocks[-1])
-            open_blocks.append(blocks[-1])
-            statement = []
-        elif word == "}":
-            if statement or len(open_blocks) == 1:
-                return []
-            open_blocks.pop().end = token.end
-        else:
-            statement.append(token)
-    return blocks if len(open_blocks) == 1 else []
-
-
 class _Translator:
-    def __init__(self, text: str, blocks: list[_Block]) -> None:
-        self._text, self._blocks = text, blocks
-        self._edits: list[tuple[int, int, str]] = []
+    def __init__(self, text: str, blocks: list[Block]) -> None:
+        self._edits, self._blocks = Edits(text), blocks
         self._orders: dict[str, list[str]] = {}
         self._counts_entries = False
-        self._head = {each[0].text: _words(each[1:-1]) for each in blocks[0].statements}
+        self._head = {each[0].text: words_of(each[1:-1]) for each in blocks[0].statements}
         self._package = "".join(f".{each}" for each in self._head.get("package", ()))[-NAME_CHARACTERS_MAX:]
         self._is_proto3 = '"proto3"' in self._head.get("syntax", ())
 
@@ -135,24 +70,24 @@ class _Translator:
             _has_features(each) for block in self._blocks for each in block.statements
         )
         for block in self._blocks:
-            if _is(block, "message"):
+            if is_block(block, "message"):
                 self._restore_maps(block)
-            elif _is(block, "enum") and self._is_proto3:
+            elif is_block(block, "enum") and self._is_proto3:
                 self._put_zero_first(block)
             for statement in block.statements:
                 # protoc rejects an explicit map_entry option, so remove it from any message that did not become a map.
-                if _words(statement[:3]) == ["option", "map_entry", "="]:
-                    self._replace(statement[0].start, statement[-1].end, "")
-                elif is_edition and not _is(block, "enum") and statement[0].text == "optional":
-                    self._replace(statement[0].start, statement[0].end, "")
+                if words_of(statement[:3]) == ["option", "map_entry", "="]:
+                    self._edits.replace(statement[0].start, statement[-1].end, "")
+                elif is_edition and not is_block(block, "enum") and statement[0].text == "optional":
+                    self._edits.replace(statement[0].start, statement[0].end, "")
                 elif is_edition and statement[0].text == "reserved":
                     for token in statement:
-                        self._replace(token.start, token.end, token.text.strip('"'))
+                        self._edits.replace(token.start, token.end, token.text.strip('"'))
         start = 'edition = "2023"; ' if is_edition else ""
-        return Translation(start + self._edited(), self._orders, self._counts_entries, is_edition)
+        return Translation(start + self._edits.applied(), self._orders, self._counts_entries, is_edition)
 
-    def _restore_maps(self, message: _Block) -> None:
-        uses: dict[str, list[_Statement]] = {}
+    def _restore_maps(self, message: Block) -> None:
+        uses: dict[str, list[Statement]] = {}
         for statement in message.statements:
             if statement[0].text == "repeated" and len(statement) > 3:
                 uses.setdefault(statement[1].text.rpartition(".")[2], []).append(statement)
@@ -160,15 +95,15 @@ class _Translator:
         if not uses or sum(map(len, message.path)) > NAME_CHARACTERS_MAX:
             return
         path, order, has_entries = ".".join(message.path), [], False
-        for nested in (each for each in message.blocks if _is(each, "message")):
+        for nested in (each for each in message.blocks if is_block(each, "message")):
             name = nested.head[1].text
             own = [
                 each for each in uses.pop(name, ()) if _names(each[1].text, f"{self._package}.{path}.{name}")
             ]
             if len(own) == 1 and (types := _key_and_value(nested)):
                 [[label, entry, map_name, *_]] = own
-                self._replace(label.start, entry.end, f"map<{types[0]}, {types[1]}>")
-                self._replace(nested.head[0].start, nested.end, "")
+                self._edits.replace(label.start, entry.end, f"map<{types[0]}, {types[1]}>")
+                self._edits.replace(nested.head[0].start, nested.end, "")
                 name = "".join(each[:1].upper() + each[1:] for each in map_name.text.split("_")) + "Entry"
                 has_entries = True
             elif has_entries:
@@ -177,7 +112,7 @@ class _Translator:
         if has_entries:
             self._orders[path] = order
 
-    def _put_zero_first(self, enum: _Block) -> None:
+    def _put_zero_first(self, enum: Block) -> None:
         """Move the zero value to the front, as proto3 requires.
 
         Confluent's normalization sorts negative values before it.
@@ -185,24 +120,13 @@ class _Translator:
         values = [each for each in enum.statements if len(each) > 3 and each[1].text == "="]
         zero = next((each for each in values if each[2].text == "0"), None)
         if zero is not None and values[0][2].text == "-":
-            self._edits.append((values[0][0].start, values[0][0].start, " ".join(_words(zero))))
-            self._replace(zero[0].start, zero[-1].end, "")
-
-    def _replace(self, start: int, end: int, new: str) -> None:
-        self._edits.append((start, end, new + "\n" * self._text.count("\n", start, end)))
-
-    def _edited(self) -> str:
-        parts, done = [], 0
-        for start, end, new in sorted(self._edits):
-            if start >= done:  # skip edits inside a map entry message that has been removed
-                parts += [self._text[done:start], new]
-                done = end
-        return "".join(parts) + self._text[done:]
+            self._edits.insert(values[0][0].start, " ".join(words_of(zero)))
+            self._edits.replace(zero[0].start, zero[-1].end, "")
 
 
-def _key_and_value(message: _Block) -> tuple[str, str] | None:
+def _key_and_value(message: Block) -> tuple[str, str] | None:
     """Return the key and value types if `message` is a valid map entry type, otherwise None."""
-    statements = [_words(each) for each in message.statements]
+    statements = [words_of(each) for each in message.statements]
     fields = sorted(
         (each[each[0] == "optional" :][:4] for each in statements if each[0] != "option"),
         key=lambda each: each[1:],
@@ -220,18 +144,10 @@ def _names(written: str, full_name: str) -> bool:
     return written == full_name or full_name.endswith(f".{written}")
 
 
-def _has_features(statement: _Statement) -> bool:
-    words = _words(statement)
+def _has_features(statement: Statement) -> bool:
+    words = words_of(statement)
     return any(
         words[at - 1] in ("option", "[", ",") and words[at + 1 : at + 3] == ["=", "{"]
         for at, word in enumerate(words)
         if word == "features"
     )
-
-
-def _is(block: _Block, keyword: str) -> bool:
-    return len(block.head) == 2 and block.head[0].text == keyword
-
-
-def _words(tokens: _Statement) -> list[str]:
-    return [token.text for token in tokens]

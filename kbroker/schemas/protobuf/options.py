@@ -15,8 +15,8 @@ from kbroker.schemas.protobuf.literals import quoted, without_plus
 _FIRST_CUSTOM_NUMBER = 1000
 
 
-def assignments(options: Message, pool: DescriptorPool) -> list[str]:
-    """Return `name = value` for each option, ordered by field number."""
+def assignments(options: Message, pool: DescriptorPool, *, is_rooted: bool) -> list[str]:
+    """Return `name = value` for each option, ordered by field number. `is_rooted` puts a dot before custom names."""
     encoded = options.SerializePartialToString()
     if not encoded:
         return []
@@ -32,7 +32,7 @@ def assignments(options: Message, pool: DescriptorPool) -> list[str]:
     _refuse_custom(unknown[index].field_number for index in range(len(unknown)))
     printed = []
     for field, value in sorted(options.ListFields(), key=lambda each: each[0].number):
-        name = f"({field.full_name})" if field.is_extension else field.name
+        name = f"({'.' * is_rooted}{field.full_name})" if field.is_extension else field.name
         values = [value] if isinstance(value, str | bytes | int | float | Message) else value
         printed += [f"{name} = {without_plus(_literal(each, field))}" for each in values]
     return printed

@@ -26,9 +26,14 @@ _VISIBILITY = ("", "local ", "export ")  # the keyword for each `visibility` val
 Lines = Iterator[str]
 
 
-def printed(file: FileDescriptorProto, pool: DescriptorPool, *, normalize: bool) -> str:
-    """Return the .proto text of `file`. `normalize` sorts the imports, fields, and reserved numbers and names."""
-    return "\n".join(_Printer(file, pool, normalize).file()).rstrip() + "\n"
+def printed(
+    file: FileDescriptorProto, pool: DescriptorPool, *, normalize: bool, is_rooted: bool = False
+) -> str:
+    """Return the .proto text of `file`. `normalize` sorts the imports, fields, and reserved numbers and names.
+
+    `is_rooted` puts a dot before the names of custom options, so that protoc looks them up in the outermost scope.
+    """
+    return "\n".join(_Printer(file, pool, normalize, is_rooted).file()).rstrip() + "\n"
 
 
 def type_name(field: Field) -> str:
@@ -72,10 +77,13 @@ class _Scope:
 
 
 class _Printer:
-    def __init__(self, file: FileDescriptorProto, pool: DescriptorPool, normalize: bool) -> None:
+    def __init__(
+        self, file: FileDescriptorProto, pool: DescriptorPool, normalize: bool, is_rooted: bool
+    ) -> None:
         self._file = file
         self._pool = pool
         self._normalize = normalize
+        self._is_rooted = is_rooted
         self._syntax = file.syntax or "proto2"
 
     def file(self) -> Lines:
@@ -207,10 +215,10 @@ class _Printer:
             yield f"reserved {', '.join(map(str if self._syntax == 'editions' else quoted, names))};"
 
     def _option_lines(self, options: Any) -> list[str]:
-        return [f"option {each};" for each in assignments(options, self._pool)]
+        return [f"option {each};" for each in assignments(options, self._pool, is_rooted=self._is_rooted)]
 
     def _brackets(self, options: Any, *first: str) -> str:
-        every = [*first, *assignments(options, self._pool)]
+        every = [*first, *assignments(options, self._pool, is_rooted=self._is_rooted)]
         return f" [{', '.join(every)}]" if every else ""
 
     def _sorted(self, values: Iterable[Any]) -> list[Any]:

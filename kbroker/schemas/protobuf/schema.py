@@ -4,6 +4,9 @@ A record identifies its message type by indexes. Confluent's Java deserializer c
 including map entry types if the text declares them, and it cannot parse Protobuf Editions. A text from the Java client
 is therefore stored unchanged if rewriting it to `map<,>` would change an index, or if it represents an Editions file.
 Such a text counts as a different schema from the .proto file that it was generated from.
+
+The names of custom options get a leading dot only in a schema that needs it, because the text determines a schema's
+GUID. Identities are always computed without the dots.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ _EDITIONS = [number for name, number in Edition.items() if name.startswith("EDIT
 # Matches a blank line inside a message. kbroker never prints one, so such a stored text came from another registry.
 _OF_ANOTHER_REGISTRY = re.compile(r"\n *+\n ")
 _SYNTAX = re.compile(r"\b(?:syntax|edition)\s*+=")
+_CUSTOM_OPTION = re.compile(r"\(([\w.]++)\) = ")
 
 
 class ProtobufSchema(Schema):
@@ -35,7 +39,11 @@ class ProtobufSchema(Schema):
 
     def __init__(self, text: str, references: Mapping[str, str], *, is_new: bool) -> None:
         self._is_descriptor = is_descriptor(text)
-        self._load(text, references)
+        self._is_rooted = False
+        self._load(text, references, is_stored=not is_new)
+        if (is_new or self._is_descriptor) and self._has_shadowed_options(references):
+            self._is_rooted = True
+            self.text = self._printed(self._files[-1], normalize=False)
         if self._is_descriptor:
             # Some descriptors cannot be expressed as .proto text. The text is what is stored, so check that it
             # compiles.
@@ -58,8 +66,10 @@ class ProtobufSchema(Schema):
         # Normalizing serializers do not count map entry types in message indexes, but descriptors do. With the entry
         # types last, both give the same indexes.
         if self._counts_entries:
-            return self._with_entries_last(normalize=True)
-        return self.text if self._is_javas_edition else self._sorted_text
+            return self._printed(_entries_last(self._copy()), normalize=True)
+        if self._is_javas_edition:
+            return self.text
+        return self._printed(self._files[-1], normalize=True) if self._is_rooted else self._sorted_text
 
     @property
     def identity(self) -> bytes:
@@ -74,7 +84,7 @@ class ProtobufSchema(Schema):
     def _identities(self, *, normalize: bool, is_look_up: bool) -> Iterator[bytes]:
         own = self._sorted_text
         if self._counts_entries and normalize:
-            yield from map(self._digest, (self.normalized_text, own))
+            yield from map(self._digest, (self._with_entries_last(normalize=True), own))
         else:
             yield self.identity
             # Also match the Java client's rendering of an Editions file, because every client can parse that text.
@@ -149,8 +159,24 @@ class ProtobufSchema(Schema):
         file.CopyFrom(self._files[-1])
         return file
 
-    def _load(self, text: str, references: Mapping[str, str]) -> None:
-        self._files, translation = compile_files(text, references)
+    def _printed(self, file: FileDescriptorProto, *, normalize: bool) -> str:
+        """Return a text to store, which unlike the text for an identity has the dots that its option names need."""
+        return printed(file, self._pool, normalize=normalize, is_rooted=self._is_rooted)
+
+    def _has_shadowed_options(self, references: Mapping[str, str]) -> bool:
+        """Tell whether protoc would reject an option name in `self.text`, or resolve it to another option."""
+        names = _CUSTOM_OPTION.findall(self.text)
+        if not names:
+            return False
+        try:
+            again = compile_files(self.text, references, is_stored=False)
+            text = printed(again.files[-1], self._pool, normalize=False)
+        except InvalidSchema:
+            return True
+        return again.has_shadowed_options or sorted(names) != sorted(_CUSTOM_OPTION.findall(text))
+
+    def _load(self, text: str, references: Mapping[str, str], *, is_stored: bool = False) -> None:
+        self._files, translation, _ = compile_files(text, references, is_stored=is_stored)
         self._counts_entries, self._is_javas_edition = translation.counts_entries, translation.is_edition
         self._has_syntax = _SYNTAX.search(text) is not None
         for file in self._files:
@@ -164,7 +190,7 @@ class ProtobufSchema(Schema):
                 self._pool.AddSerializedFile(file.SerializeToString())
         except (TypeError, ValueError) as error:
             raise InvalidSchema(f"the protobuf library cannot use the schema: {error}") from None
-        self.text = printed(self._files[-1], self._pool, normalize=False)
+        self.text = self._printed(self._files[-1], normalize=False)
         if len(self.text) > TEXT_CHARACTERS_MAX:
             raise SchemaTooLarge(
                 "after its type names are fully qualified, the schema has more than "
