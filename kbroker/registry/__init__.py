@@ -7,6 +7,7 @@ The registry is an ordinary Kafka client that uses no broker internals, so it wo
     changes, registration                   deciding which records a request writes (no I/O)
     topic, store                            the reader and the writer of the topic
     judging, service                        parsing and comparing on threads, between a read and a write
+    stored_check, check_process             finding the stored schemas that cannot be used
     access, requests, routes, app           HTTP
     site, server                            the listener
 """

@@ -131,7 +131,9 @@ def delete_config(state: State, subject: str | None) -> Change[Document]:
 def set_mode(state: State, subject: str | None, mode: str, *, force: bool) -> Change[None]:
     """Set a subject's mode, or the global one."""
     if mode == IMPORT != state.mode(subject) and not force:
-        present = state.subjects() if subject is None else state.versions(subject)
+        present = (
+            state.subjects() if subject in (None, records.ALL_CONTEXTS) else state.versions(subject or "")
+        )
         if present:
             raise Refusal(
                 Code.NOT_PERMITTED,

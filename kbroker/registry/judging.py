@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import lru_cache
 
-from kbroker.registry.model import IMPORT, LENIENT, Content, Document, Version
+from kbroker.registry.model import IMPORT, LENIENT_POLICIES, Content, Document, Version
 from kbroker.registry.registration import Case, Source, Submission, Verdict, candidates, properties_of
 from kbroker.schemas import AVRO, PROTOBUF, InvalidSchema, Schema, SchemaTooLarge, incompatibilities, parse
 
@@ -69,7 +69,19 @@ def recognize(case: Case, submission: Submission, *, is_look_up: bool = False) -
         and case.holder.content._replace(text=given.text) == given
         and schema.identity in _identities(case.holder)
     )
+    if equal is None and not is_look_up and (is_new or texts[0] != given.text):
+        _check_readable(case.source._replace(content=given._replace(text=texts[0])))
     return Verdict(tuple(given._replace(text=text) for text in texts), equal, equals_holder)
+
+
+def _check_readable(source: Source) -> None:
+    """Raise SchemaError unless the text to be stored can be parsed again, because every later use of its id needs that."""
+    try:
+        _parse_stored(source)
+    except InvalidSchema as error:
+        raise InvalidSchema(
+            f"the registry cannot read the form in which it would store it: {error}"
+        ) from None
 
 
 def _equal_versions(
@@ -93,7 +105,10 @@ def _equal_versions(
 
 def compare(new: Schema, version: Version, source: Source, config: Document) -> list[str]:
     """Return why `new` is incompatible with `version` under the config's level and policy. Raises SchemaError."""
-    level, is_lenient = str(config["compatibilityLevel"]), config.get("compatibilityPolicy") == LENIENT
+    level, is_lenient = (
+        str(config["compatibilityLevel"]),
+        config.get("compatibilityPolicy") in LENIENT_POLICIES,
+    )
     try:
         old = _parse_stored(source)
     except InvalidSchema as error:

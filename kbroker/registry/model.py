@@ -25,6 +25,9 @@ LEVELS = (
 )
 DEFAULT_LEVEL = "BACKWARD"
 STRICT, LENIENT = POLICIES = ("STRICT", "LENIENT")
+# The stored policies that compare leniently. Confluent's LOGICAL policies add checks for Flink and Iceberg to LENIENT,
+# and those checks are not implemented.
+LENIENT_POLICIES = (LENIENT, "LOGICAL", "LOGICAL_V3")
 # Confluent config fields whose features are not implemented. Each maps to a description of what happens instead.
 WITHOUT_EFFECT = {
     "validateRules": "rules are stored without validation",

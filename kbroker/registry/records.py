@@ -15,6 +15,8 @@ SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
 DELETE_SUBJECT, CLEAR_SUBJECT, NOOP = "DELETE_SUBJECT", "CLEAR_SUBJECT", "NOOP"
 # Confluent writes a subject of another context as `:.context:subject`. Each context has ids of its own.
 CONTEXT_PREFIX = ":."
+# The name under which Confluent 8.1 and later store the defaults for all contexts. It has only a config and a mode.
+ALL_CONTEXTS = ":.__GLOBAL:"
 
 
 class Key(NamedTuple):

@@ -33,6 +33,8 @@ FLOOR_COMMAND = "kbroker schema id-floor NUMBER_ABOVE_ALL_IDS_IN_USE"
 # The number of ids to skip after each restore or recovery. The lost cluster may have assigned these ids, and copied
 # records may still contain them.
 IDS_SKIPPED = 100_000
+# The metadata property in which Confluent records a version's own number. Serializers can select a version by it.
+VERSION_PROPERTY = "confluent:version"
 
 
 class Submission(NamedTuple):
@@ -99,7 +101,8 @@ def case_of(state: State, subject: str, submission: Submission) -> Case:
     versions = state.versions(subject)
     content = _with_fixed_references(state, submission.content)
     if mode != IMPORT:
-        content = _with_inherited(content, versions[-1].content if versions else None, config)
+        latest = _renumbered(versions[-1].content, _following(state, subject)) if versions else None
+        content = _with_inherited(content, latest, config)
     holders = state.with_id(submission.id) if submission.id else []
     holder = stored_source_of(state, holders[0].content) if holders else None
     return Case(source_of(state, content), _with_sources(state, versions), config, mode, holder)
@@ -163,7 +166,7 @@ def register(
         return Change([], verdict.equal)
     check_writable(state, subject)
     content = verdict.contents[0]
-    following = max((version.number for version in state.versions(subject, deleted=True)), default=0) + 1
+    following = _following(state, subject)
     skips: Sequence[str] = ()
     if state.mode(subject) == IMPORT:
         _check_import(state, subject, submission, verdict)
@@ -182,6 +185,11 @@ def register(
     version = Version(subject, number, schema_id, next(guids, None) or content.guid(), content)
     noted = [records.of_document(records.HISTORY, {"history": skips[-1]})] if skips else []
     return Change([records.of_version(version), *noted], version)
+
+
+def _following(state: State, subject: str) -> int:
+    """Return the number of a subject's next version."""
+    return max((version.number for version in state.versions(subject, deleted=True)), default=0) + 1
 
 
 def _not_skipped_for(state: State, histories: Sequence[str]) -> Sequence[str]:
@@ -253,6 +261,15 @@ def _with_fixed_references(state: State, content: Content) -> Content:
         for each in content.references
     ]
     return content._replace(references=tuple(fixed))
+
+
+def _renumbered(content: Content, number: int) -> Content:
+    """Set VERSION_PROPERTY to `number` if the content has that property, so that a new version inherits its own number."""
+    properties = properties_of(content)
+    if VERSION_PROPERTY not in properties:
+        return content
+    metadata = document_of(content.metadata) | {"properties": properties | {VERSION_PROPERTY: str(number)}}
+    return content._replace(metadata=canonical(metadata))
 
 
 def _with_inherited(content: Content, latest: Content | None, config: Document) -> Content:

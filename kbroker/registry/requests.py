@@ -26,7 +26,7 @@ from kbroker.registry.model import (
     Document,
     canonical,
 )
-from kbroker.registry.records import CONTEXT_PREFIX
+from kbroker.registry.records import ALL_CONTEXTS, CONTEXT_PREFIX
 from kbroker.registry.registration import Submission
 from kbroker.schemas import AVRO, SCHEMA_TYPES, Reference
 from kbroker.schemas.limits import REFERENCES_MAX
@@ -114,7 +114,9 @@ class Request:
         return _subject(self.path["subject"])
 
     def scope(self) -> str | None:
-        """Return the subject of a config or a mode, or None for the global one."""
+        """Return the subject of a config or a mode, which may be ALL_CONTEXTS, or None for the global one."""
+        if self.path.get("subject") == ALL_CONTEXTS:
+            return ALL_CONTEXTS
         return None if self.path.get("subject", _DEFAULT_CONTEXT) == _DEFAULT_CONTEXT else self.subject()
 
     def version(self) -> int:

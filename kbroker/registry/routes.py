@@ -15,7 +15,7 @@ from kbroker.registry.access import Need, Rights, denial, require, topic_of
 from kbroker.registry.audit import Auditor
 from kbroker.registry.errors import Code, Refusal, no_subject
 from kbroker.registry.model import Content, Document, Version
-from kbroker.registry.records import CONFIG, MODE, Key
+from kbroker.registry.records import ALL_CONTEXTS, CONFIG, MODE, Key
 from kbroker.registry.registration import Submission, properties_of
 from kbroker.registry.requests import Request
 from kbroker.registry.service import Registry
@@ -53,8 +53,9 @@ class Call:
 
         Raises Refusal unless the user has the permission `need`.
         """
-        await require(self.rights, need, self.request.scope())
-        return self.request.scope()
+        subject = self.request.scope()
+        await require(self.rights, need, None if subject == ALL_CONTEXTS else subject)
+        return subject
 
     async def submission(self) -> Submission:
         """Return the schema in the body. Raises Refusal unless the user may read all subjects that it references."""

@@ -20,6 +20,7 @@ from kbroker.registry.app import build_app
 from kbroker.registry.service import Registry
 from kbroker.registry.site import DEFAULT_TOPIC, Site
 from kbroker.registry.store import Store
+from kbroker.registry.stored_check import check_stored_schemas
 from kbroker.registry.topic import CLIENT_ID, SchemaTopic
 from kbroker.schemas import MissingLibrary, require_libraries
 from kbroker.security.audit import AuditLog, writer_of
@@ -87,10 +88,14 @@ async def serving(
             if logins is not None:
                 await logins.prepare()
             await store.load()
-            following = asyncio.create_task(store.follow(), name="following the topic")
+            tasks = (
+                asyncio.create_task(store.follow(), name="following the topic"),
+                asyncio.create_task(check_stored_schemas(store), name="checking the stored schemas"),
+            )
             try:
                 async with server.serving(listener):
                     yield registry
             finally:
-                following.cancel()
-                await asyncio.gather(following, return_exceptions=True)
+                for task in tasks:
+                    task.cancel()
+                await asyncio.gather(*tasks, return_exceptions=True)

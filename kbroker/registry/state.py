@@ -19,6 +19,7 @@ from kbroker.registry.model import (
     canonical,
 )
 from kbroker.registry.records import (
+    ALL_CONTEXTS,
     CLEAR_SUBJECT,
     CONFIG,
     DELETE_SUBJECT,
@@ -55,7 +56,8 @@ class State:
     def apply(self, record: Record) -> None:
         """Apply the topic's next record. Raises Unreadable, without changing the state, if the record is invalid."""
         key = records.decode_key(record.key)
-        if (key.subject or "").startswith(records.CONTEXT_PREFIX):
+        is_default = key.subject == ALL_CONTEXTS and key.kind in (CONFIG, MODE)
+        if (key.subject or "").startswith(records.CONTEXT_PREFIX) and not is_default:
             raise Unreadable("it belongs to a context, and contexts are not supported")
         if record.value is None and key != ID_FLOOR:
             self._remove(key)
@@ -234,16 +236,24 @@ class State:
         return list(self._documents)
 
     def config(self, subject: str | None) -> Document:
-        """Return the config in force: the subject's fields, then the global ones, then the default level."""
-        common = self._documents.get(Key(CONFIG), {})
-        own = self._documents.get(Key(CONFIG, subject), {})
-        return {"compatibilityLevel": DEFAULT_LEVEL} | common | own
+        """Return the config in force: the subject's fields, then the inherited ones, then the default level."""
+        return (
+            {"compatibilityLevel": DEFAULT_LEVEL}
+            | self._inherited(CONFIG, subject)
+            | self._own(CONFIG, subject)
+        )
 
     def mode(self, subject: str | None) -> str:
         """Return the mode in force."""
-        common = self._documents.get(Key(MODE), {}).get("mode", READWRITE)
-        own = self._documents.get(Key(MODE, subject), {}).get("mode", common)
-        return str(common if common == READONLY_OVERRIDE else own)
+        common = self._inherited(MODE, subject).get("mode", READWRITE)
+        return str(common if common == READONLY_OVERRIDE else self._own(MODE, subject).get("mode", common))
+
+    def _inherited(self, kind: str, subject: str | None) -> Document:
+        """Return the global config or mode, on top of Confluent's defaults for all contexts."""
+        return {} if subject == ALL_CONTEXTS else self._own(kind, ALL_CONTEXTS) | self._own(kind, None)
+
+    def _own(self, kind: str, subject: str | None) -> Document:
+        return self._documents.get(Key(kind, subject), {})
 
     def target_of(self, subject: str) -> str:
         """Return the subject that this one is an alias of, else itself."""

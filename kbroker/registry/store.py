@@ -19,7 +19,7 @@ from kbroker.observe.logs import get_logger
 from kbroker.protocol.records import RecordBatch
 from kbroker.registry.changes import Change
 from kbroker.registry.errors import Code, Refusal
-from kbroker.registry.model import WITHOUT_EFFECT
+from kbroker.registry.model import LENIENT, LENIENT_POLICIES, POLICIES, STRICT, WITHOUT_EFFECT
 from kbroker.registry.records import Record
 from kbroker.registry.registration import FLOOR_COMMAND
 from kbroker.registry.replay import Origin, Replay, origin_of
@@ -223,6 +223,15 @@ class Store:
         for name, instead in WITHOUT_EFFECT.items():
             if any(each.get(name) for each in documents):
                 logger.warning("a stored config has no effect", topic=topic, config=name, reason=instead)
+        for policy in sorted(
+            {str(each.get("compatibilityPolicy", STRICT)) for each in documents} - {*POLICIES}
+        ):
+            logger.warning(
+                "a stored compatibility policy is not supported",
+                topic=topic,
+                policy=policy,
+                applied=LENIENT if policy in LENIENT_POLICIES else STRICT,
+            )
         if ambiguous := state.ambiguous_ids():
             logger.warning(
                 "ids name several schemas",

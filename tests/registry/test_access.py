@@ -150,6 +150,7 @@ def test_only_health_and_metrics_are_served_without_a_right_password(as_user):
         ("PUT", "/config", {}, "operator"),
         ("PUT", "/config/:.:", {}, "operator"),
         ("PUT", "/mode", {}, "operator"),
+        ("PUT", "/mode/:.__GLOBAL:", {}, "operator"),
         ("PUT", "/id-floor", {}, "operator"),
         ("GET", "/schemas/ids/3/schema", None, ""),
         ("GET", "/subjects/:.:salaries-value/versions/1", None, ""),
