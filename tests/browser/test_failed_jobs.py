@@ -36,7 +36,9 @@ def test_failed_jobs_are_decoded_previewed_and_sent_once_from_a_letter_and_from_
 
     page.goto("/topics/dlq.jobs/records/0/1")
     page.get_by_role("link", name="Send again").click()
+    page.get_by_role("link", name="Choose other dead letters").click()
     expect(page.get_by_label("One record")).to_have_value("jobs:0:1")
+    page.get_by_role("button", name="Preview").click()
     page.get_by_role("button", name="Send 1 job").click()
     expect(page.get_by_text("Sent 1 job again.")).to_be_visible()
     expect(page.get_by_role("region", name="Dead letters")).to_contain_text('"customer":"Ann"')
@@ -44,6 +46,8 @@ def test_failed_jobs_are_decoded_previewed_and_sent_once_from_a_letter_and_from_
     page.get_by_role("link", name="Send again").click()
     expect(page.get_by_text("will get these jobs too")).to_contain_text(MARKUP)
     assert 0 == page.locator("#injected").count()
+    assert 0 == page.locator("main input:visible").count()
+    page.get_by_role("link", name="Choose other dead letters").click()
     page.get_by_label("Cause").select_option("delivery limit reached")
     page.get_by_role("button", name="Preview").click()
     expect(page.get_by_text("No job is left to send.")).to_be_visible()

@@ -44,6 +44,11 @@ def press(page):
         form_of(page).locator("button:not([type=button])").first.click()
 
 
+def double_click(button):
+    """Click twice. Unlike a mouse, the script cannot hit the next page if that arrives between the clicks."""
+    button.evaluate("button => { button.click(); setTimeout(() => button.click(), 20); }")
+
+
 @pytest.mark.parametrize("path", CHANGING_PATHS)
 def test_a_form_that_is_submitted_from_two_tabs_takes_effect_once(open_page, running, broker, scene, path):
     def contents():
@@ -86,8 +91,7 @@ def test_a_double_click_and_back_send_nothing_twice_and_do_it_again_sends_once_m
     page.goto(f"/topics/{topic}/send")
     page.get_by_label("Topic").fill(target)
 
-    with page.expect_navigation():
-        page.get_by_role("button", name="Send 2 records").dblclick(delay=20)
+    double_click(page.get_by_role("button", name="Send 2 records"))
     expect(page.locator(".note.ok")).to_contain_text("Sent 2 records")
     send(b"c")
     page.go_back()
@@ -96,8 +100,7 @@ def test_a_double_click_and_back_send_nothing_twice_and_do_it_again_sends_once_m
     expect(page.locator("#repeat")).to_be_visible()
     assert 2 == len(broker.records(target))
 
-    with page.expect_navigation():
-        page.get_by_role("button", name="Do it again").dblclick(delay=20)
+    double_click(page.get_by_role("button", name="Do it again"))
 
     expect(page.locator(".note.ok")).to_contain_text("Sent 3 records")
     assert 5 == len(broker.records(target))

@@ -111,6 +111,18 @@ def test_the_preview_of_a_former_dead_letter_topic_sends_no_letter_of_the_new_on
     assert [b"previewed", b"unseen"] == queue.values()
 
 
+def test_the_preview_of_a_recreated_dead_letter_topic_is_shown_again(visitor, queue):
+    path = f"/groups/{queue.name}/resend"
+    queue.fail(b"previewed")
+    form = hidden_in(visitor.get(path))
+    queue.broker.delete_topic(queue.letters)
+    queue.broker.create_topic(queue.letters, config=TAKES_LETTERS)
+    queue.fail(b"unseen")
+
+    assert "has been replaced since you were asked" in visitor.post(path, **form, confirmed=1).text
+    assert [b"previewed", b"unseen"] == queue.values()
+
+
 def proposals_for(visitor, topic, offset=0):
     """Return the topic that each form proposes for a record, and whether it calls the headers unverified."""
     path = f"/topics/{topic}/records/0/{offset}"

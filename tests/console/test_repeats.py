@@ -93,6 +93,22 @@ def test_a_shift_that_is_previewed_again_after_back_is_held_back(broker, visitor
     assert (True, True) == (HELD in page.text, f"{topic}-0 1 3 2" in page.text)
 
 
+def test_a_question_that_follows_do_it_again_is_not_held_back(broker, visitor, topic, send):
+    send(b"a", b"b", b"c")
+    commit(broker.bootstrap_servers, topic, topic, 0)
+    path = f"/groups/{topic}/reset"
+    form = hidden_fields(visitor.get(path, by=1))
+    visitor.post(path, **form, confirmed=1)
+    _, fields = again_in(visitor.follow(visitor.post(path, **form, confirmed=1)))
+
+    question = visitor.post(path, **fields)
+    assert f"{topic}-0 1 2 skips 1 offset" in question.text
+
+    assert (
+        f"{topic}-0 2 3 1" in visitor.follow(visitor.post(path, **hidden_fields(question), confirmed=1)).text
+    )
+
+
 def test_a_recreated_topic_is_deleted_by_a_new_confirmation(broker, visitor, topic):
     path = f"/topics/{topic}/delete"
     visitor.post(path, **hidden_fields(visitor.get(path)), confirmed=1)

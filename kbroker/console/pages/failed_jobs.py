@@ -32,18 +32,25 @@ ROUNDS_SECONDS, WORK_SECONDS_MAX, GROUPS_SECONDS = 3.0, 7.0, 2.0
 async def resend(page: Page) -> Response:
     """Show the resend form with a preview of the dead-lettered records. After confirmation, resend those records."""
     await group_of(page)
+    if page.text("edit"):
+        return page.render("failed_jobs.html", report=None, command=None)
     report = command = None
     with page.attempt():
         choice = _choice(page)
         command = _command(page, choice)
+        if page.is_post and page.text("letter_topic"):
+            await page.topic(page.text("letter_topic"))
         if page.is_confirmed:
             return await _send(page, choice, command)
         async with _limited(page, choice) as run:
             await run.preview()
         await run.find_other_groups(GROUPS_SECONDS)
+        page.forget_shown()
+        await page.topic(run.report.letter_topic)
         report = run.report
     previewed = report and _fields(choice) | _seen(report)
-    return page.render("failed_jobs.html", report=report, command=command, previewed=previewed)
+    edit = address("groups", page.name, "resend", **{name: page.fields.get(name) for name in FIELDS}, edit=1)
+    return page.render("failed_jobs.html", report=report, command=command, previewed=previewed, edit=edit)
 
 
 async def is_in_its_groups_topic(page: Page, letter: Letter) -> bool:
