@@ -14,7 +14,7 @@ import signal
 import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from random import SystemRandom
 
 from kbroker.config import Settings
@@ -214,11 +214,11 @@ def _described(endpoints: Iterable[Endpoint]) -> str:
 
 
 def _hide_new_files(settings: Settings) -> None:
-    """Tighten the umask if clients need a login or an ACL, so that other local users cannot read records or SCRAM keys.
+    """Tighten the umask if the broker uses TLS, SASL or ACLs, so that other local users cannot read records or SCRAM keys.
 
     Do the same for a restore, because the backed-up cluster may have been secured even if this one is not.
     """
-    is_secured = settings.authorizer_class_name or any(at.has_sasl for at in settings.listeners)
+    is_secured = settings.authorizer_class_name or any(at.has_tls or at.has_sasl for at in settings.listeners)
     if is_secured or settings.kbroker_restore_url:
         os.umask(os.umask(0o077) | 0o007)
 
@@ -242,15 +242,28 @@ def descriptor_limit() -> int:
 
 
 def memory_bytes(disk: Disk) -> int:
-    """Return the memory available to this process: the machine's memory, or the cgroup limit if that is lower."""
-    machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    for path in ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"):  # cgroup v2, v1
-        try:
-            limit = disk.read(path).strip()
-        except OSError:  # not Linux, or this cgroup file does not exist
-            continue
-        return min(machine, int(limit)) if limit.isdigit() else machine
-    return machine
+    """Return the memory available to this process: the machine's memory, or the lowest limit of its cgroups."""
+    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
+    for path in _memory_limit_files(disk):
+        with suppress(OSError, ValueError):  # the file does not exist, or contains "max"
+            limits.append(int(disk.read(path)))
+    return min(limits)
+
+
+def _memory_limit_files(disk: Disk) -> Iterator[str]:
+    """Yield the limit files of the process's cgroup and its ancestors, for cgroup v2 and v1.
+
+    A container's limit is in the root cgroup that it sees. A systemd service's is in its own cgroup, or in its slice.
+    """
+    try:
+        lines = os.fsdecode(disk.read("/proc/self/cgroup")).splitlines()
+    except OSError:  # not Linux
+        lines = []
+    own = dict(line.split(":", 2)[1:] for line in lines)
+    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):
+        parts = own.get(controller, "").strip("/").split("/")
+        for depth in range(len(parts) + 1):
+            yield os.path.join("/sys/fs/cgroup", controller, *parts[:depth], name)
 
 
 def process_age() -> float:

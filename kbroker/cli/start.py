@@ -120,7 +120,7 @@ def start(
         settings = load(port=port, overrides=overrides, config=config)
         settings.check_exposure(insecure)
         _check_secured_data(settings)
-        warn_if_alone(settings)
+        check_alone(settings)
         if only_checks:
             check(settings)
         else:
@@ -312,25 +312,26 @@ def log_if_uncompiled(settings: Settings) -> None:
         )
 
 
-def warn_if_alone(settings: Settings) -> None:
-    """Warn if the broker runs standalone although its configs describe a Kafka cluster.
+def check_alone(settings: Settings) -> None:
+    """Raise StartError, or warn, if the broker would run standalone although its configs describe a Kafka cluster.
 
-    The container image prints its own hint, in terms of environment variables.
+    The container image has its own messages, in terms of environment variables.
     """
     from kbroker.config.kafka_cluster import other_nodes, proposed_voters
+    from kbroker.errors import StartError
     from kbroker.observe import logs
+    from kbroker.storage.identity import META_FILE
 
     if settings.cluster is not None or (others := other_nodes(settings.static)) is None:
         return
     own = next(at for at in settings.advertised_listeners if at.listener == settings.inter_broker_listener)
-    voters = proposed_voters(settings.static, own)
-    logs.get_logger("start").warning(
-        "this broker runs alone",
-        why=others.why,
-        cure=f"for a cluster, start each broker on a new data directory with --voters {voters} (the "
-        f"brokers' ids and {own.listener} listener addresses). For a single broker, remove "
-        f"{others.option}",
+    fix = (
+        f"start each broker on a new data directory with --voters {proposed_voters(settings.static, own)} (the "
+        f"brokers' ids and {own.listener} listener addresses). For a single broker, remove {others.option}"
     )
+    if others.prevents_start(has_data=os.path.exists(f"{settings.log_dir}/{META_FILE}")):
+        raise StartError(f"{others.why}. Without --voters, this broker would run alone. For a cluster, {fix}")
+    logs.get_logger("start").warning("this broker runs alone", why=others.why, cure=f"for a cluster, {fix}")
 
 
 def announce(serving: str) -> None:

@@ -12,6 +12,8 @@ from kbroker.config.properties import parse_properties
 from kbroker.errors import StartError
 
 PREFIX = "KAFKA_"
+# The prefix of options in Bitnami's Kafka image. Such variables do not configure the broker.
+BITNAMI_PREFIX = "KAFKA_CFG_"
 # A variable with this suffix holds the path of a file with the value, which is how containers receive secrets.
 FILE = "_FILE"
 
@@ -76,6 +78,15 @@ def from_environment(environment: Mapping[str, str], read: Callable[[str], str])
         by[name] = variable
         found.options[name] = value
     return found
+
+
+def bitnami_options(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the Kafka options that `environment` would set in Bitnami's image."""
+    return {
+        option_name(variable.removeprefix(BITNAMI_PREFIX)): text.strip()
+        for variable, text in environment.items()
+        if variable.startswith(BITNAMI_PREFIX) and not variable.startswith(f"{BITNAMI_PREFIX}KBROKER_")
+    }
 
 
 def _is_broker_option(name: str) -> bool:

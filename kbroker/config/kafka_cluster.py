@@ -4,8 +4,8 @@ Does no I/O.
 
 Kafka's nodes find each other through a controller quorum or ZooKeeper, but kbroker uses `kbroker.cluster.*`. Brokers
 started with a Kafka cluster's config files would therefore each run standalone, and clients would spread a topic's
-records over unrelated logs. `other_nodes` recognizes such options. `kbroker start` warns about them, and the container
-image forms the cluster, refuses to start or warns (`cli/container/quorum.py`).
+records over unrelated logs. `other_nodes` recognizes such options, and `OtherNodes.prevents_start` decides between
+an error and a warning. The container image forms the cluster instead where it can (`cli/container/quorum.py`).
 """
 
 from __future__ import annotations
@@ -26,6 +26,10 @@ class OtherNodes(NamedTuple):
     why: str  # a sentence that names the option
     is_certain: bool  # False if a single Kafka broker could have the same options
     names_several: bool = False
+
+    def prevents_start(self, *, has_data: bool) -> bool:
+        """Return whether the broker must not run alone. A broker that has data may, so that its data stays accessible."""
+        return self.is_certain and not has_data
 
 
 def other_nodes(options: Mapping[str, str]) -> OtherNodes | None:

@@ -136,12 +136,16 @@ def _oauth_options(settings: Settings, listener: str, warn: Warn) -> OAuthOption
             f"{BEARER_TOKEN} would be sent without TLS. Use https in sasl.oauthbearer.jwks.endpoint.url"
         )
     audiences, issuer = value("expected.audience"), value("expected.issuer") or None
+    if issuer is None and not value("allow.unverified.issuer"):
+        raise StartError(
+            f"listener {listener} would accept OAuth tokens from any issuer that uses the same signing keys. "
+            f"{_verify_or_waive('issuer')}"
+        )
     if not audiences and value("allow.unverified.audience"):
         audiences = None
     elif not audiences:
-        warn(_unverified(listener, "audience", "accepts only tokens that have no audience"))
-    if issuer is None and not value("allow.unverified.issuer"):
-        warn(_unverified(listener, "issuer", "accepts tokens from any issuer"))
+        # Kafka refuses to start in this case. A warning is enough, because tokens for other services are rejected.
+        warn(f"listener {listener} accepts only tokens that have no audience. {_verify_or_waive('audience')}")
     return OAuthOptions(
         keys=KeySource(
             url,
@@ -158,12 +162,8 @@ def _oauth_options(settings: Settings, listener: str, warn: Warn) -> OAuthOption
     )
 
 
-def _unverified(listener: str, claim: str, effect: str) -> str:
-    """Return the warning that no expected audience or issuer is configured.
-
-    Kafka refuses to start in this case. kbroker only warns, because its released versions accept such a configuration.
-    """
+def _verify_or_waive(claim: str) -> str:
     return (
-        f"listener {listener} {effect}. Set sasl.oauthbearer.expected.{claim}, or "
-        f"sasl.oauthbearer.allow.unverified.{claim}=true to accept any {claim}"
+        f"Set sasl.oauthbearer.expected.{claim}, or sasl.oauthbearer.allow.unverified.{claim}=true to accept "
+        f"any {claim}"
     )

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from kbroker.cli.container.mounts import Mount, parse_mounts
-from kbroker.cli.container.options import DATA, DEFAULT_CLUSTER_ID, options_of, server_arguments, variables_of
+from kbroker.cli.container.options import DATA, options_of, server_arguments, variables_of
 from kbroker.cli.container.start import FILE_BYTES_MAX, RealFiles, free_port, health_url, load
 from kbroker.config import Settings
 from kbroker.errors import StartError
@@ -40,7 +40,7 @@ def addresses(endpoints):
 def test_the_defaults_are_those_of_apache_kafkas_image_with_data_in_the_volume():
     settings = settings_of()
 
-    assert (1, DEFAULT_CLUSTER_ID, DATA) == (settings.node_id, settings.kbroker_cluster_id, settings.log_dir)
+    assert (1, None, DATA) == (settings.node_id, settings.kbroker_cluster_id, settings.log_dir)
     assert [("", 9092)] == addresses(settings.listeners)
     assert [("localhost", 9092)] == addresses(settings.advertised_listeners)
 
@@ -110,9 +110,23 @@ def test_mounts_are_told_apart_by_how_long_their_files_last():
 @pytest.mark.parametrize("path", ["/var/lib/kafka", "/tmp"])
 def test_a_volume_counts_as_unused_only_if_the_data_goes_to_an_anonymous_one(path):
     def unused(data):
-        return options_of({}, {}, FakeFiles(mounts={path: Mount.VOLUME, DATA: data})).unused_volume
+        files = FakeFiles({f"{DATA}/meta.properties": ""}, {path: Mount.VOLUME, DATA: data})
+        return options_of({}, {}, files).unused_volume
 
     assert (path, None) == (unused(Mount.ANONYMOUS), unused(Mount.VOLUME))
+
+
+def test_a_volume_that_is_covered_by_an_empty_anonymous_volume_stops_the_start():
+    files = FakeFiles(mounts={"/var/lib/kafka": Mount.VOLUME, DATA: Mount.ANONYMOUS})
+
+    with pytest.raises(StartError, match=f"Mount your volume at {DATA} instead"):
+        settings_of(files)
+
+    assert "/var/lib/kafka/logs" == settings_of(files, KAFKA_LOG_DIRS="/var/lib/kafka/logs").log_dir
+
+
+def test_a_volume_for_scratch_files_does_not_stop_the_start():
+    assert DATA == settings_of(FakeFiles(mounts={"/tmp": Mount.VOLUME, DATA: Mount.ANONYMOUS})).log_dir
 
 
 def test_existing_data_keeps_its_cluster_id_unless_one_is_demanded():
@@ -278,6 +292,43 @@ def test_a_broker_of_another_nodes_cluster_is_refused_unless_it_has_run_alone_be
         "specifies another node"
         in options_of(variables, {}, FakeFiles({f"{DATA}/meta.properties": ""})).why_alone
     )
+
+
+BITNAMI_NODE = {name.replace("KAFKA_", "KAFKA_CFG_"): value for name, value in KRAFT_NODE.items()}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        {"KAFKA_CFG_CONTROLLER_QUORUM_VOTERS": "1@a:9093"},
+        {
+            "KAFKA_CFG_CONTROLLER_QUORUM_VOTERS": "",
+            "KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "a:9093,b:9093",
+        },
+    ],
+    ids=["three voters", "another voter", "dynamic quorum"],
+)
+def test_a_node_of_a_bitnami_cluster_is_refused_unless_it_has_run_alone_before(change):
+    with pytest.raises(StartError, match=r"ignores KAFKA_CFG_\* variables, so rename them"):
+        settings_of(**BITNAMI_NODE | change)
+
+    with_data = FakeFiles({f"{DATA}/meta.properties": ""})
+    assert "KAFKA_CFG_" in options_of(BITNAMI_NODE | change, {}, with_data).why_alone
+
+
+@pytest.mark.parametrize(
+    "variables, is_cluster",
+    [
+        (BITNAMI_NODE | {"KAFKA_CFG_CONTROLLER_QUORUM_VOTERS": "2@b:9093"}, False),
+        ({"KAFKA_CFG_NODE_ID": "0", "KAFKA_CFG_CONTROLLER_QUORUM_VOTERS": "0@kafka:9093"}, False),
+        ({"KAFKA_BROKER_ID": "1", "KAFKA_CFG_ZOOKEEPER_CONNECT": "zookeeper:2181"}, False),
+        (BITNAMI_NODE | KRAFT_NODE, True),
+    ],
+    ids=["its own voter", "node 0", "ZooKeeper", "variables of both images"],
+)
+def test_bitnamis_variables_do_not_stop_a_single_node_or_a_cluster_that_forms(variables, is_cluster):
+    assert is_cluster == (settings_of(**variables).cluster is not None)
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 
 import pytest
+import trustme
 from confluent_kafka.admin import AdminClient
 
 from kbroker import __version__, is_compiled
@@ -111,6 +112,23 @@ def test_the_address_that_it_prints_is_one_that_clients_take(process):
 
 def test_other_users_cannot_read_the_files_of_a_broker_with_acls(process, tmp_path):
     broker = process("--port", 0, "--set", "authorizer.class.name=StandardAuthorizer")
+    assert "serving" in broker.stdout.readline()
+    broker.terminate()
+    broker.communicate(timeout=LIMIT_S)
+
+    assert {0} == {path.stat().st_mode & 0o007 for path in (tmp_path / "data").rglob("*")}
+
+
+@pytest.mark.parametrize("client_auth", ["required", "none"])
+def test_other_users_cannot_read_the_files_of_a_broker_with_tls(process, tmp_path, client_auth):
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    authority.issue_cert("localhost").private_key_and_cert_chain_pem.write_to_path(tmp_path / "broker.pem")
+    options = (
+        f"listeners=SSL://localhost:0 ssl.client.auth={client_auth} ssl.keystore.type=PEM ssl.truststore.type=PEM "
+        f"ssl.keystore.location={tmp_path}/broker.pem ssl.truststore.location={tmp_path}/ca.pem"
+    )
+    broker = process(*(f"--set={each}" for each in options.split()))
     assert "serving" in broker.stdout.readline()
     broker.terminate()
     broker.communicate(timeout=LIMIT_S)
@@ -227,5 +245,35 @@ def test_the_memory_limit_of_a_container_is_read_in_both_versions_of_cgroups(nam
     for folder in ("/sys", "/sys/fs", "/sys/fs/cgroup", "/sys/fs/cgroup/memory"):
         disk.mkdir(folder)
     disk.open(f"/sys/fs/cgroup/{name}", create=True).append([b"268435456\n"])
+
+    assert 256 << 20 == process_module.memory_bytes(disk)
+
+
+@pytest.mark.parametrize(
+    "line, root, name",
+    [
+        ("0::", "/sys/fs/cgroup", "memory.max"),
+        ("4:memory:", "/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+    ],
+)
+@pytest.mark.parametrize("limits", [(b"max\n", b"268435456\n"), (b"268435456\n", b"536870912\n")])
+def test_the_memory_limit_of_a_service_is_the_lower_of_its_own_and_its_slices(line, root, name, limits):
+    disk = MemoryDisk()
+    groups = (f"{root}/system.slice", f"{root}/system.slice/kbroker.service")
+    for folder in (
+        "/proc",
+        "/proc/self",
+        "/sys",
+        "/sys/fs",
+        "/sys/fs/cgroup",
+        "/sys/fs/cgroup/memory",
+        *groups,
+    ):
+        disk.mkdir(folder)
+    disk.open("/proc/self/cgroup", create=True).append(
+        [f"1:cpu:/\n{line}/system.slice/kbroker.service\n".encode()]
+    )
+    for group, limit in zip(groups, limits, strict=True):
+        disk.open(f"{group}/{name}", create=True).append([limit])
 
     assert 256 << 20 == process_module.memory_bytes(disk)

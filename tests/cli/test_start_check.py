@@ -18,6 +18,7 @@ from tests.support.peers import line_within
 LIMIT_S = 60
 TLS = "listeners=SSL://localhost:0 ssl.keystore.type=PEM ssl.keystore.location={folder}/broker.pem"
 SASL = "listeners=SASL_PLAINTEXT://localhost:0 sasl.enabled.mechanisms="
+OAUTH = f"{SASL}OAUTHBEARER sasl.oauthbearer.jwks.endpoint.url=file:{{folder}}/keys"
 ACLS = "authorizer.class.name=StandardAuthorizer"
 # Options that stop a start, at each place where it looks at them, with words of the refusal.
 WRONG = {
@@ -32,7 +33,9 @@ WRONG = {
     "kbroker.cluster.open=true kbroker.cluster.listeners=OTHER": "not a configured listener",
     f"{SASL}GSSAPI": "GSSAPI",
     f"{SASL}PLAIN kbroker.sasl.users.file={{folder}}/users": "kbroker.sasl.users.file",
-    f"{SASL}OAUTHBEARER sasl.oauthbearer.jwks.endpoint.url=file:{{folder}}/keys": "keys cannot be read",
+    f"{OAUTH} sasl.oauthbearer.expected.issuer=ours": "keys cannot be read",
+    OAUTH: "Set sasl.oauthbearer.expected.issuer",
+    "controller.quorum.voters=0@a:9093,1@b:9093": "this broker would run alone",
     f"{ACLS} super.users=anne": "super.users contains the invalid entry anne",
     "kbroker.audit.log={folder}/nowhere/audit": "a directory that this process can write to",
     "kbroker.tracing.endpoint=collector": "kbroker.tracing.endpoint",
@@ -111,15 +114,24 @@ ONLY_ITSELF = "2@b:19092,ID@HOST:PORT,ID@HOST:PORT"
         (f"{VOTERS}=1@a:9093", ONLY_ITSELF),
         (f"{BOOTSTRAP}=a:9093,b:9093,c:9093", "ID@a:19092,2@b:19092,ID@c:19092"),
         (f"{BOOTSTRAP}=x:9093,y:9093,z:9093 process.roles=broker", ONLY_ITSELF),
-        (f"{BOOTSTRAP}=a:9093", ONLY_ITSELF),
-        ("zookeeper.connect=z:2181", ONLY_ITSELF),
     ],
 )
-def test_a_broker_alone_on_the_options_of_a_kafka_cluster_warns_and_proposes_voters(check, options, voters):
+def test_a_new_broker_with_the_options_of_a_kafka_cluster_is_refused_with_proposed_voters(
+    check, options, voters
+):
+    result = check(f"{KRAFT_NODE} {options}")
+
+    error = result.stderr.partition("kbroker cannot start: ")[2]
+    assert (1, voters) == (result.exit_code, error.rpartition("--voters ")[2].split()[0])
+    assert f"remove {options.partition('=')[0]}" in error
+
+
+@pytest.mark.parametrize("options", [f"{BOOTSTRAP}=a:9093", "zookeeper.connect=z:2181"])
+def test_options_that_a_single_kafka_broker_may_have_get_a_warning_with_proposed_voters(check, options):
     result = check(f"{KRAFT_NODE} {options}")
 
     (warning,) = [line for line in result.stderr.splitlines() if "this broker runs alone" in line]
-    assert (0, voters) == (result.exit_code, warning.partition("--voters ")[2].split()[0])
+    assert (0, ONLY_ITSELF) == (result.exit_code, warning.partition("--voters ")[2].split()[0])
     assert f"remove {options.partition('=')[0]}" in warning
 
 
@@ -139,7 +151,11 @@ def test_a_single_kafka_node_and_a_member_of_a_cluster_do_not_warn_of_running_al
 
 
 @pytest.mark.slow
-def test_a_broker_that_warns_of_running_alone_still_starts(flags):
+def test_a_broker_that_has_run_alone_before_starts_with_a_warning(flags, tmp_path):
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data/meta.properties").write_text(
+        "version=1\nnode.id=0\ncluster.id=q1Sh-9_ISia_zwGINzRvyQ\n"
+    )
     command = [sys.executable, "-P", "-m", "kbroker", *flags(f"{BOOTSTRAP}=127.0.0.1:1,127.0.0.1:2")]
 
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as broker:

@@ -182,19 +182,28 @@ def test_a_placeholder_without_a_value_in_a_jaas_file_stops_the_start(tmp_path, 
 OAUTH = {"sasl.enabled.mechanisms": "OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url": "file:/keys"}
 
 
+@pytest.mark.parametrize("options", [{}, {"sasl.oauthbearer.expected.issuer": ""}])
+def test_an_issuer_that_is_neither_expected_nor_waived_stops_the_start(options):
+    with pytest.raises(
+        StartError, match=r"Set sasl\.oauthbearer\.expected\.issuer, or .*unverified\.issuer=true"
+    ):
+        sasl_options(settings_of(OAUTH | options), "SASL_SSL")
+
+
 @pytest.mark.parametrize(
     ("options", "audiences", "unverified"),
     [
-        ({}, (), ["audience", "issuer"]),
         ({"expected.issuer": "ours"}, (), ["audience"]),
-        ({"allow.unverified.audience": "true"}, None, ["issuer"]),
-        ({"allow.unverified.audience": "true", "expected.audience": "kafka"}, ("kafka",), ["issuer"]),
+        ({"expected.issuer": "ours", "allow.unverified.audience": "true"}, None, []),
+        (
+            {"expected.issuer": "ours", "allow.unverified.audience": "true", "expected.audience": "kafka"},
+            ("kafka",),
+            [],
+        ),
         ({"allow.unverified.issuer": "true", "expected.audience": "kafka"}, ("kafka",), []),
     ],
 )
-def test_an_issuer_or_audience_that_is_neither_expected_nor_waived_is_a_warning(
-    options, audiences, unverified
-):
+def test_an_audience_that_is_neither_expected_nor_waived_is_a_warning(options, audiences, unverified):
     settings = settings_of(OAUTH | {f"sasl.oauthbearer.{name}": value for name, value in options.items()})
     warnings = []
 

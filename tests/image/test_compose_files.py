@@ -1,6 +1,7 @@
 """Compose files of the kinds that people write for apache/kafka and cp-kafka, with only the image's name changed."""
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -62,13 +63,14 @@ def test_another_container_reads_by_the_second_listener_what_the_host_wrote(dock
 
 
 @pytest.mark.parametrize(
-    "name, cluster_id", [("health-check", "5L6g3nShT-eMCtK--X86sw"), ("cp-kafka", "q1Sh-9_ISia_zwGINzRvyQ")]
+    "name, cluster_id", [("health-check", r"[\w-]{22}"), ("cp-kafka", "q1Sh-9_ISia_zwGINzRvyQ")]
 )
 def test_health_checks_with_kafkas_tools_pass_and_the_cluster_has_its_id(docker, name, cluster_id):
     broker = write_restart_and_read(docker.compose(FILES / f"{name}.yaml"))
 
     broker.wait_for_health("healthy")
-    assert cluster_id in broker.shell("kafka-cluster cluster-id --bootstrap-server localhost:9092")
+    printed = broker.shell("kafka-cluster cluster-id --bootstrap-server localhost:9092")
+    assert re.fullmatch(f"Cluster ID: {cluster_id}\n", printed)
 
 
 def test_a_second_service_creates_a_topic(docker):

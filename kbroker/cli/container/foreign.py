@@ -9,11 +9,10 @@ import re
 from collections.abc import Mapping
 from difflib import get_close_matches
 
-from kbroker.config.environment import FILE, PREFIX, option_name
+from kbroker.config.environment import BITNAMI_PREFIX, FILE, PREFIX, option_name
 from kbroker.config.protections import RESTRICTIONS, restricts
 from kbroker.errors import StartError
 
-_BITNAMI = "KAFKA_CFG_"
 _OF_LISTENERS = ("listeners", "advertised.listeners", "listener.security.protocol.map")
 # The difflib similarity above which a name counts as a misspelled option: about one or two wrong letters.
 _ALIKE = 0.92
@@ -21,7 +20,7 @@ _ALIKE = 0.92
 
 def refuse_dropped_protection(variable: str, value: str, options: Mapping[str, str]) -> None:
     """Raise StartError if ignoring `variable` would drop a security setting. `options` are the options in effect."""
-    name = option_name(variable.replace(_BITNAMI, PREFIX).removesuffix(FILE))
+    name = option_name(variable.replace(BITNAMI_PREFIX, PREFIX).removesuffix(FILE))
     if variable == "KAFKA_TLS_CLIENT_AUTH":
         name = "ssl.client.auth"
     if name.startswith("listener.name."):

@@ -16,11 +16,11 @@ from kbroker.cli.container.quorum import cluster_overrides, why_alone
 from kbroker.config.environment import FILE, PREFIX, from_environment
 from kbroker.errors import StartError
 
-DATA = "/var/lib/kafka/data"
+DATA_PARENT = "/var/lib/kafka"
+DATA = f"{DATA_PARENT}/data"
 SECRETS = "/etc/kafka/secrets"
 # The defaults of log.dirs in apache/kafka. Many compose files set one of these but mount their volume at DATA.
 KAFKA_LOG_DIRS = ("/tmp/kraft-combined-logs", "/tmp/kafka-logs")
-DEFAULT_CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"  # as in apache/kafka
 
 # Variables that name a file in SECRETS, and the option that each one sets. For STORES, the option is set to the
 # file's path. For PASSWORDS, it is set to the file's content.
@@ -101,7 +101,8 @@ def options_of(environment: Mapping[str, str], given: Mapping[str, str], files: 
 
         for variable in found.foreign:
             refuse_dropped_protection(variable, environment[variable], options)
-    overrides |= _listeners(options) | _superseded(options) | cluster_overrides(options)
+    of_cluster = cluster_overrides(options)
+    overrides |= _listeners(options) | _superseded(options) | of_cluster
     if "node.id" not in options and "broker.id" not in options:
         overrides["node.id"] = "1"
 
@@ -109,11 +110,19 @@ def options_of(environment: Mapping[str, str], given: Mapping[str, str], files: 
     log_dir = _log_dir(named, files)
     if log_dir != named:
         overrides["log.dirs"] = log_dir
-    if "kbroker.cluster.id" not in options and (cluster_id := _cluster_id(environment, log_dir, files)):
+    if "kbroker.cluster.id" not in options and (cluster_id := _cluster_id(environment)):
         overrides["kbroker.cluster.id"] = cluster_id
     replaced = named if named and log_dir != named else None
-    alone = why_alone(options, has_data=_has_data(log_dir, files))
-    return Options(overrides, sorted(found.unknown), replaced, _unused_volume(log_dir, files), alone)
+    has_data = _has_data(log_dir, files)
+    alone = why_alone(options | of_cluster, environment, has_data=has_data)
+    unused = _unused_volume(log_dir, files)
+    # A volume at /tmp may be the scratch space of a read-only container, and existing data must stay accessible.
+    if unused == DATA_PARENT and not has_data:
+        raise StartError(
+            f"a volume is mounted at {DATA_PARENT}, but {DATA} is a separate, anonymous volume, so a new "
+            f"container would lose all records. Mount your volume at {DATA} instead"
+        )
+    return Options(overrides, sorted(found.unknown), replaced, unused, alone)
 
 
 def _tls_options(environment: Mapping[str, str], files: Files) -> dict[str, str]:
@@ -191,14 +200,12 @@ def _log_dir(named: str, files: Files) -> str:
 def _unused_volume(log_dir: str, files: Files) -> str | None:
     if posixpath.normpath(log_dir) != DATA or files.mount_at(DATA) is not Mount.ANONYMOUS:
         return None
-    return next((path for path in ("/var/lib/kafka", "/tmp") if files.mount_at(path) is Mount.VOLUME), None)
+    return next((path for path in (DATA_PARENT, "/tmp") if files.mount_at(path) is Mount.VOLUME), None)
 
 
-def _cluster_id(environment: Mapping[str, str], log_dir: str, files: Files) -> str:
+def _cluster_id(environment: Mapping[str, str]) -> str:
     """Return the cluster id to enforce, or an empty string to keep the stored id or generate a random one."""
-    if "CLUSTER_ID" not in environment:
-        return "" if _has_data(log_dir, files) else DEFAULT_CLUSTER_ID
-    cluster_id = environment["CLUSTER_ID"].strip()
+    cluster_id = environment.get("CLUSTER_ID", "").strip()
     if cluster_id and not (cluster_id.isascii() and _CLUSTER_ID.fullmatch(cluster_id)):
         raise StartError(
             "CLUSTER_ID must be at most 255 ASCII characters without spaces or backslashes. Generate an "

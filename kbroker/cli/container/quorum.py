@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kbroker.config.environment import bitnami_options
 from kbroker.config.kafka_cluster import VOTERS, items, node_id, other_nodes
 from kbroker.config.listeners import parse_protocol_map
 from kbroker.errors import StartError
@@ -22,8 +23,7 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
     """Return the overrides that join several KRaft nodes into one kbroker cluster.
 
     The result is empty for a single node, or if kbroker's own voters or seed option is set. Raises StartError if
-    the overrides cannot be derived, because the containers would then run as separate clusters with the same
-    cluster id.
+    the overrides cannot be derived, because the containers would then run as separate clusters.
     """
     others = other_nodes(options)
     if others is None or not others.names_several:
@@ -63,21 +63,26 @@ def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def why_alone(options: Mapping[str, str], *, has_data: bool) -> str | None:
+def why_alone(options: Mapping[str, str], environment: Mapping[str, str], *, has_data: bool) -> str | None:
     """Return a warning if this node runs as a single broker although its options suggest a larger cluster.
 
-    Raises StartError if the options certainly describe a larger cluster. A node that already has data gets only the
-    warning, so that its data remains accessible.
+    Raises StartError instead if the options certainly describe a larger cluster, and the node has no data yet. Bitnami's
+    variables count as evidence, although they configure nothing. `options` must include the `cluster_overrides`.
     """
-    others = other_nodes(options)
-    if others is None or others.names_several:
+    ignored = bitnami_options(environment)
+    others = other_nodes({**ignored, **options})
+    if others is None:
         return None
-    if not others.is_certain:
-        return f"{others.why}. For several brokers, {_CURE}"
-    why = f"{others.why}. For a single broker, remove that option. For several brokers, {_CURE}"
-    if has_data:
-        return why
-    raise StartError(why)
+    if others.option not in options:
+        why = f"{others.why}. This image ignores KAFKA_CFG_* variables, so rename them to KAFKA_*"
+    elif others.is_certain:
+        why = f"{others.why}. For a single broker, remove that option"
+    else:
+        why = others.why
+    why += f". For several brokers, {_CURE}"
+    if others.prevents_start(has_data=has_data):
+        raise StartError(why)
+    return why
 
 
 def _by_name(listeners: list[str]) -> dict[str, str]:

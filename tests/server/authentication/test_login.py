@@ -18,7 +18,7 @@ from kbroker.server.authentication import pending
 from kbroker.server.authentication.login import VERSION_REQUESTS_MAX, Login
 from kbroker.server.authentication.step_queue import STEPS_MAX
 from tests.support.fake_net import frame
-from tests.support.identity_provider import AUDIENCE, jwks_of, new_key, token_of
+from tests.support.identity_provider import AUDIENCE, ISSUER, jwks_of, new_key, token_of
 from tests.support.logins import SaslListener, authenticate, handshake, log_in, request_bytes
 
 DELAY_MS = 101
@@ -42,6 +42,7 @@ def oauth(tmp_path, key):
         "sasl.enabled.mechanisms": "OAUTHBEARER",
         "sasl.oauthbearer.jwks.endpoint.url": f"file:{tmp_path}/jwks",
         "sasl.oauthbearer.expected.audience": AUDIENCE,
+        "sasl.oauthbearer.expected.issuer": ISSUER,
     }
 
 
