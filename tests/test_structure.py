@@ -23,6 +23,7 @@ MODULES = sorted((ROOT / "kbroker").rglob("*.py"))
 MAY_OPEN = {
     "kbroker/bucket/cloud.py": "the authorities of AWS_CA_BUNDLE",
     "kbroker/bucket/folder.py": "the bucket that is a folder",
+    "kbroker/bucket/private_tmp.py": "the system's list of mounts",
     "kbroker/testing/cluster_broker.py": "the log lines of a child process",
     "kbroker/storage/files/disk.py": "the Disk itself",
     "kbroker/storage/files/locks.py": "the directory's lock, and the system's list of who holds it",

@@ -131,6 +131,31 @@ def test_a_reader_gets_a_secured_cluster_whose_users_can_work(tmp_path, request)
     run(restart.removeprefix("systemctl start kbroker").replace("9404", str(admin_port)), tmp_path)
 
 
+def test_the_service_runs_as_the_user_that_the_manual_creates():
+    """With DynamicUser, the data directory is a link, so it can be neither a mount point nor moved aside."""
+    (user,) = re.findall(r"^User=(.+)$", UNIT, re.MULTILINE)
+
+    assert not re.search(r"^DynamicUser=", UNIT, re.MULTILINE)
+    for page in PAGE, (ROOT / "docs/upgrading.md").read_text():
+        assert [user] == re.findall(r"useradd --system .* (\S+)$", page, re.MULTILINE)
+
+
+def test_the_unit_provides_the_files_that_the_manual_names():
+    page = (ROOT / "docs/installing.md").read_text()
+    (logs,) = re.findall(r"^LogsDirectory=(.+)$", UNIT, re.MULTILINE)
+    (variables,) = re.findall(r"^EnvironmentFile=-(.+)$", UNIT, re.MULTILINE)
+
+    assert f"kbroker.audit.log=/var/log/{logs}/" in page
+    assert f"`{variables}`" in page
+
+
+def test_the_unit_allows_mincore_and_leaves_the_compaction_process_to_the_broker():
+    settings = dict(re.findall(r"^(\w+)=(.*)$", UNIT, re.MULTILINE))
+
+    assert "mincore" in settings["SystemCallFilter"].split()
+    assert ("mixed", "continue") == (settings["KillMode"], settings["OOMPolicy"])
+
+
 @pytest.fixture
 def secured_broker(tmp_path):
     """Start one broker on the files of `kbroker init --secure`."""

@@ -128,7 +128,11 @@ class FolderBucket:
             what = f"{self.url}: {error.strerror or error}"
             if error.errno in (errno.EPERM, errno.EOPNOTSUPP) and error.filename2:
                 raise BucketRefused(f"{what}: choose a file system with hard links") from error
-            if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
+            if error.errno == errno.EROFS:
+                raise BucketRefused(
+                    f"{what}: mount the folder read-write, or add it to ReadWritePaths under systemd"
+                ) from error
+            if error.errno in (errno.EACCES, errno.EPERM):
                 raise BucketRefused(f"{what}: grant this user read and write access to the folder") from error
             if error.errno in (errno.ENOTDIR, errno.EISDIR, errno.ENAMETOOLONG):
                 raise BucketRefused(f"{what}: specify a folder") from error

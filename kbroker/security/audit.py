@@ -24,7 +24,7 @@ REFUSALS_PER_SECOND_MAX = 100
 # Longer strings are truncated to this many characters, because clients can choose names of up to 32,767 bytes.
 TEXT_MAX = 512
 
-_CURE = "Specify a file in a directory that this process can write to"
+_CURE = "Specify a file in a directory that this process can write to, such as /var/log/kbroker under the systemd unit"
 _OPTION = "kbroker.audit.log"
 
 # A function that writes one audit line. Its second argument is whether the line records a change.
