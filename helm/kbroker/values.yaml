@@ -81,7 +81,7 @@ sasl:
     jwksEndpointUrl: ""  # the identity provider's public keys
     jwksSecret: ""  # alternatively, a secret with the keys in jwks.json
     expectedAudience: ""
-    expectedIssuer: ""
+    expectedIssuer: ""  # required, unless overrideConfiguration sets sasl.oauthbearer.allow.unverified.issuer=true
     subClaimName: ""  # the claim with the user's name; default: sub
 
 auth:

@@ -1031,8 +1031,8 @@ class BrokerOptions:
     )  # fmt: skip
     kbroker_adopt_without_acls: bool = option(
         "kbroker.adopt.without.acls", BOOLEAN, False,
-        doc="Whether to take over a Kafka log directory even if this broker cannot enforce the ACLs stored "
-        "there. If true, clients that Kafka denied might gain access.",
+        doc="Whether to start even if this broker cannot enforce the stored ACLs, either the cluster's own or "
+        "those in a Kafka log directory. If true, clients that the ACLs deny might gain access.",
     )  # fmt: skip
     kbroker_audit_log: str | None = option(
         "kbroker.audit.log", STRING, None,
@@ -1097,7 +1097,8 @@ class BrokerOptions:
         "sasl.oauthbearer.expected.issuer",
         STRING,
         None,
-        doc="The expected issuer of tokens. Tokens from other issuers are rejected.",
+        doc="The expected issuer of tokens. Tokens from other issuers are rejected. Required for OAUTHBEARER, "
+        "unless sasl.oauthbearer.allow.unverified.issuer is true.",
     )
     sasl_oauthbearer_allow_unverified_audience: bool = option(
         "sasl.oauthbearer.allow.unverified.audience", BOOLEAN, False,
@@ -1105,8 +1106,7 @@ class BrokerOptions:
     )  # fmt: skip
     sasl_oauthbearer_allow_unverified_issuer: bool = option(
         "sasl.oauthbearer.allow.unverified.issuer", BOOLEAN, False,
-        doc="Suppresses the warning that any issuer is accepted when sasl.oauthbearer.expected.issuer is "
-        "not set. Does not change which tokens are accepted.",
+        doc="Whether to accept tokens from any issuer when sasl.oauthbearer.expected.issuer is not set.",
     )  # fmt: skip
     sasl_oauthbearer_sub_claim_name: str = option(
         "sasl.oauthbearer.sub.claim.name",

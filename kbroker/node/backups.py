@@ -32,16 +32,19 @@ if TYPE_CHECKING:
 def bucket_of(settings: Settings, open_bucket: OpenBucket | None) -> Bucket | None:
     """Return the bucket for `kbroker.bucket.url` without contacting it, or None if the option is not set.
 
-    Raises StartError if the URL is invalid or the bucket cannot be opened.
+    Raises StartError if the URL is invalid, the bucket cannot be opened, or systemd would delete its folder.
     """
     if not settings.kbroker_bucket_url:
         return None
-    from kbroker.bucket import opening
+    from kbroker.bucket import opening, private_tmp
     from kbroker.bucket.store import BucketError
     from kbroker.config.bucket_url import parse_bucket_url
 
     try:
-        return (open_bucket or opening.open_bucket)(parse_bucket_url(settings.kbroker_bucket_url))
+        url = parse_bucket_url(settings.kbroker_bucket_url)
+        if url.scheme == "file" and open_bucket is None:
+            private_tmp.check_outlives_service(f"/{url.prefix}")
+        return (open_bucket or opening.open_bucket)(url)
     except (ValueError, BucketError) as error:
         raise StartError(f"kbroker.bucket.url: {error}") from None
 
@@ -64,6 +67,19 @@ def check_encryption(settings: Settings, state: ClusterState) -> None:
     is_first = settings.kbroker_bucket_url and not (state.backup.url or settings.kbroker_restore_url)
     if is_first and (option := encryption_option(settings.static)):
         raise StartError(f"{ignored_encryption_text(option)}: {ENCRYPTION_FIX}")
+
+
+def check_new_broker_has_bucket(settings: Settings, state: ClusterState, *, controller: int) -> None:
+    """Raise StartError if this broker has a new id and no bucket. Call this if the controller has a bucket.
+
+    A registered broker may restart without a bucket, because that is how the backup is turned off. The cluster state
+    keeps the URL even then, so only the controller's own option shows that the backup is still wanted.
+    """
+    if not settings.kbroker_bucket_url and settings.node_id not in state.brokers:
+        raise StartError(
+            "the cluster is backed up to a bucket, but this new broker has no bucket, so restore points would "
+            f"be incomplete. Set kbroker.bucket.url to the same value as on broker {controller}"
+        )
 
 
 def warn_of_missing_url(settings: Settings, state: ClusterState) -> None:

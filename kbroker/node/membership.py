@@ -31,9 +31,9 @@ from kbroker.config import Settings
 from kbroker.cooperative import Resume, Scheduler
 from kbroker.errors import Expelled, GaveWay, KafkaError, StartError
 from kbroker.model import Endpoint
-from kbroker.node import lone_founder, startup, waiting
+from kbroker.node import lone_founder, startup, stored_acls, waiting
 from kbroker.node.asking import Asking
-from kbroker.node.backups import check_encryption, warn_of_missing_url
+from kbroker.node.backups import check_encryption, check_new_broker_has_bucket, warn_of_missing_url
 from kbroker.node.changes import Changes
 from kbroker.node.precedence import Precedence
 from kbroker.node.registration import Registration, note_removed_log
@@ -282,11 +282,15 @@ class Membership:
         await self._ask(self.log.barrier)
         startup.check_level(self.log.state)
         check_encryption(self._settings, self.log.state)
+        if self.links.has_bucket(self.log.leader):
+            check_new_broker_has_bucket(self._settings, self.log.state, controller=self.log.leader)
         warn_of_missing_url(self._settings, self.log.state)
         self._restoring.check(services, opened)
+        stored_acls.check_enforced(self._settings, self.log.state, self._directory)
         await self._wait_for_recovered_broker()
         arrived = await self.registration.register(opened)
         opened = await self._restoring.run(services, opened, self._propose, founders=len(self.links.voters))
+        stored_acls.mark_enforced(self._settings, self.log.state, self._directory)
         # Follow changes only from here on (rule 10). Replaying an old topic deletion would remove the folders of a newer
         # topic with the same name.
         changes.hold()

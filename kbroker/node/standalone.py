@@ -10,7 +10,7 @@ from kbroker.cluster.lineage import Sighting
 from kbroker.cluster.local import LocalLog
 from kbroker.cluster.log import ControllerCounts
 from kbroker.config import Settings
-from kbroker.node import startup, waiting
+from kbroker.node import startup, stored_acls, waiting
 from kbroker.node.backups import check_encryption, warn_of_missing_url
 from kbroker.node.changes import Changes
 from kbroker.node.lost_partitions import report_lost_partitions
@@ -74,7 +74,9 @@ class Standalone:
         check_encryption(self._settings, services.cluster.state)
         warn_of_missing_url(self._settings, services.cluster.state)
         self._restoring.check(services, opened)
+        stored_acls.check_enforced(self._settings, services.cluster.state, self._directory)
         opened = await self._restoring.run(services, opened, partial(waiting.applied, services), founders=1)
+        stored_acls.mark_enforced(self._settings, services.cluster.state, self._directory)
         # If no broker has ever registered, any partition folders were written by Apache Kafka. This also applies if an
         # interrupted startup has already adopted their topics.
         if not services.cluster.state.brokers and services.cluster.state.restored is None:

@@ -129,6 +129,8 @@ class Links:
         own = tuple(endpoint for endpoint in endpoints if endpoint.listener in self.listeners)
         host = next(at.host for at in settings.listeners if at.listener == settings.inter_broker_listener)
         self._hello = Hello(self.node_id, incarnation, cluster_id, self.voters.ids, own, listener_host=host)
+        if settings.kbroker_bucket_url:
+            self._hello = replace(self._hello, has_bucket=True)
         self._certificate_names = settings.kbroker_cluster_certificate_names
         self._clock = clock
         self._founders = self.voters.ids
@@ -249,6 +251,10 @@ class Links:
     def sightings(self) -> list[Sighting]:
         """Return the recently contacted brokers whose metadata log is incompatible with this broker's."""
         return self._histories.sightings
+
+    def has_bucket(self, peer: BrokerId) -> bool:
+        """Return whether `peer` has a link now, and has announced that it has a bucket."""
+        return peer in self._links and self._links[peer].hello.has_bucket is True
 
     # -- Peers
 

@@ -76,6 +76,8 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     to_addresses: tuple[tuple[str, int], ...] = ()
     # The opener's last applied metadata log index. None if `to` is None, or if the opener is older than 0.12.0.
     applied_index: int | None = None
+    # True if the sender has a `kbroker.bucket.url`. Not sent otherwise, or if the sender is older than 0.25.0.
+    has_bucket: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=2):

@@ -67,12 +67,15 @@ def test_status_names_the_command_that_ends_a_wait_for_the_bucket(cli, tmp_path,
         assert "no partition waits" in cli("cluster", "reuse-offsets").out
 
 
-def test_a_balance_names_the_url_that_a_new_broker_lacks(cli, tmp_path):
+def test_a_balance_names_the_url_that_a_broker_lacks(cli, tmp_path):
     url = f"file://{tmp_path}/backup"
     with Cluster(1, kbroker_cluster_open=True, kbroker_bucket_url=url) as cluster:
         balance = "cluster", "balance", "-b", cluster.bootstrap_servers
         assert "warning" not in cli(*balance, "--dry-run").err
-        cluster.add_broker({"kbroker.bucket.url": ""})
+        cluster.add_broker()
+        cluster.stop(1)
+        cluster[1].config["kbroker.bucket.url"] = ""
+        cluster.start(1)
 
         for said in cli(*balance, "--dry-run").err, cli(*balance).err:
             assert "warning: broker 1 has no bucket" in said

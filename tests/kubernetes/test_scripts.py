@@ -239,6 +239,49 @@ def installed(brokers, voters=3, **notes):
     }
 
 
+@pytest.fixture
+def turn_off_authorization(load, tmp_path):
+    """Run the preflight with these values, next to a ready pod that has authorization. Return its refusal, or None."""
+
+    def run(broker, *values):
+        secured = render_once("replicaCount=1,auth.authorization=true,auth.superUsers={User:ANONYMOUS}")
+        pod = secured["StatefulSet/kbroker"]["spec"]["template"]
+        pod["metadata"]["name"] = "kbroker-0"
+        pod["status"] = {"conditions": [{"type": "Ready", "status": "True"}]}
+        api = installed(1, voters=1) | {"pods": {"items": [pod]}}
+        preflight = load("preflight", "kbroker-hooks", "replicaCount=1", *values, api=api, brokers=broker)
+        preflight.options.CONFIG = tmp_path / "chart"
+        try:
+            preflight.main()
+        except preflight.Failure as failure:
+            return str(failure)
+        return None
+
+    return run
+
+
+def test_authorization_is_turned_off_only_without_acls_or_with_the_override(
+    turn_off_authorization, monkeypatch
+):
+    with Broker(AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "off"}) as broker:
+        assert turn_off_authorization(broker) is None
+        importlib.import_module("commands").kbroker("acl", "allow", "shop", "produce", "--topic=orders")
+
+        assert "the cluster has ACLs" in turn_off_authorization(broker)
+
+        assert (
+            turn_off_authorization(broker, r"overrideConfiguration.kbroker\.adopt\.without\.acls=true")
+            is None
+        )
+        monkeypatch.setenv("KAFKA_AUTHORIZER_CLASS_NAME", "StandardAuthorizer")  # as auth.authorization does
+        assert turn_off_authorization(broker) is None
+
+
+def test_authorization_is_not_turned_off_if_the_acls_cannot_be_listed(turn_off_authorization):
+    with Broker(AUTHORIZER | {"kbroker.audit.log": "off"}) as broker:
+        assert "ACLs cannot be listed" in turn_off_authorization(broker)
+
+
 def test_force_lets_no_majority_of_the_voters_leave(load):
     with Cluster(3) as brokers:
         brokers.create_topic("orders", 1, replication_factor=3)

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.timeout(3 * LIMIT_S)
 
 PROVIDER = ECKey.generate_key("P-256", {"kid": "one", "alg": "ES256"})
 ALL_MECHANISMS = "sasl.enabledMechanisms={SCRAM-SHA-512,SCRAM-SHA-256,PLAIN,OAUTHBEARER}"
-TOKENS = "sasl.oauthbearer.jwksSecret=provider,sasl.oauthbearer.expectedAudience=kafka"
+TOKENS = "sasl.oauthbearer.jwksSecret=provider,sasl.oauthbearer.expectedAudience=kafka,sasl.oauthbearer.expectedIssuer=ours"
 REGISTRY = "schemaRegistry.enabled=true,schemaRegistry.replicaCount=1"
 BUCKET = {
     "bucket": {"url": "file:///backups/prod"},
@@ -101,7 +101,13 @@ def test_a_wrong_password_and_an_operation_without_an_acl_are_refused(release, k
 
 @pytest.mark.parametrize("subject, topics", [("shop", ["orders"]), ("stranger", [])])
 def test_a_token_of_the_identity_provider_has_the_rights_of_its_subject(release, servers, subject, topics):
-    claims = {"sub": subject, "aud": "kafka", "iat": int(time.time()), "exp": int(time.time()) + 600}
+    claims = {
+        "sub": subject,
+        "iss": "ours",
+        "aud": "kafka",
+        "iat": int(time.time()),
+        "exp": int(time.time()) + 600,
+    }
     token = jwt.encode({"alg": "ES256", "kid": "one"}, claims, PROVIDER)
 
     command = [sys.executable, "-c", LIST_TOPICS_WITH_TOKEN, servers, release.folder / "ca.crt", token]

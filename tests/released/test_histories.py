@@ -45,7 +45,7 @@ def test_the_voters_of_a_release_end_when_they_meet_its_recovery(tmp_path):
     """They are registered at feature level 13, and have elected a controller."""
     data, _ = archives.unpack("9/cluster-955dba7a-clean", tmp_path)
     recover(data / "broker-2")
-    cluster = testing.Cluster(3, data_dir=data)
+    cluster = testing.Cluster(3, data_dir=data, kbroker_adopt_without_acls=True)
     try:
         cluster.start(0, 1)
 

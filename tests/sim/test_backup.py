@@ -707,6 +707,8 @@ def test_an_upload_whose_controller_is_gone_stops_delaying_compaction():
 )
 def test_a_broker_with_another_bucket_or_none_is_named(url, why):
     with SimCluster(4, voters=3, options=OPTIONS) as sim:
+        sim.start()
+        sim.stop(sim[3])
         sim[3].options["kbroker.bucket.url"] = url
         sim.start()
         sim.wait(sim.client.create_topic("t", replicas=[[3]]))

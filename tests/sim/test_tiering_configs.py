@@ -26,6 +26,8 @@ def change(name, value):
 
 def test_a_broker_without_a_bucket_is_named_and_no_level_is_used():
     with SimCluster(3, voters=3, options=OPTIONS) as sim:
+        sim.start()
+        sim.stop(sim[2])
         sim[2].options["kbroker.bucket.url"] = ""
         sim.start()
         sim.wait(sim.client.create_topic("t"))

@@ -32,6 +32,13 @@ def absent(wanted: dict[str, Any]) -> list[dict[str, Any]]:
     ]
 
 
+def value(option: str) -> str:
+    """Return the new value of an option without dashes or underscores in its name, or an empty string."""
+    lines = Path(CONFIG, "server.properties").read_text("utf-8").splitlines()
+    in_file = next((line.partition("=")[2] for line in lines if line.startswith(f"{option}=")), "")
+    return os.environ.get("KAFKA_" + option.upper().replace(".", "_"), in_file).strip()
+
+
 def faults(wanted: dict[str, Any]) -> list[str]:
     """Return what would end a broker's start, apart from faults of files that this pod cannot see."""
     if POD.exists():  # in place of the certificate that prepare.py signs

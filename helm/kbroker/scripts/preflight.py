@@ -27,6 +27,7 @@ EMPTYING_S_MAX = 24 * 3600
 STUCK_S = 15
 # A refusal waits for a pod that is just starting. Where all are ready, it outlasts an address that DNS has cached.
 PATIENCE_S, PATIENCE_ALL_READY_S = 8, 45
+WITHOUT_ACLS = "kbroker.adopt.without.acls"
 FORCE = "To continue anyway, set forceUpgrade=true. For a rollback, pass --no-hooks."
 PENDING = """Helm leaves a refused rollback pending, and rejects upgrades until you run:
   kubectl -n {namespace} delete secret -l owner=helm,name={release},status=pending-rollback"""
@@ -48,7 +49,7 @@ def main() -> None:
     steps = [check_name, check_older_volumes, check_options]
     if config:
         check_maintenance(wanted)
-        steps += [check_sources, check_restore, check_image, check_links, shrink, check_rollout]
+        steps += [check_sources, check_restore, check_acls, check_image, check_links, shrink, check_rollout]
     for step in steps:
         try:
             step(wanted, installed)
@@ -159,9 +160,8 @@ def check_sources(wanted: Json, installed: Json) -> None:
 
 def check_restore(wanted: Json, installed: Json) -> None:
     """Refuse another backup than the one that the serving brokers have begun with. A note outlasts its value."""
-    ready = [pod for pod in broker_pods(wanted).values() if state_of(pod, 0, wanted).is_ready]
-    containers = [each for pod in ready for each in pod["spec"]["containers"]]
-    given = {each["name"]: each.get("value") for one in containers for each in one.get("env", [])}
+    ready = ready_pods(wanted)
+    given = variables_of(ready)
     for part, asked in wanted["restore"].items():
         if running := given.get(f"KAFKA_KBROKER_RESTORE_{part}"):
             notes.write(wanted, notes.RESTORED + part, running)
@@ -174,6 +174,39 @@ def check_restore(wanted: Json, installed: Json) -> None:
                 "brokers with data cannot start with a new bucket.restoreFrom or restoreAt. Remove the new "
                 "value. To restore, uninstall the release, delete its claims, and install it again"
             )
+
+
+def check_acls(wanted: Json, installed: Json) -> None:
+    """Refuse to turn off authorization while the cluster has ACLs, because the new brokers would not start."""
+    if not variables_of(ready_pods(wanted)).get("KAFKA_AUTHORIZER_CLASS_NAME"):
+        return
+    if options.value("authorizer.class.name") or options.value(WITHOUT_ACLS).lower() == "true":
+        return
+    from commands import kbroker
+
+    override = f"To keep the ACLs without enforcing them, set {WITHOUT_ACLS}=true in overrideConfiguration"
+    try:
+        acls = json.loads(kbroker("acl", "list", "--output=json"))
+    except Failure as failure:
+        print(failure, flush=True)
+        raise Refusal(
+            "authorization cannot be turned off, because the cluster's ACLs cannot be listed. Do not change "
+            f"listeners.client, tls or sasl in the same upgrade as auth.authorization. {override}"
+        ) from None
+    if acls:
+        raise Refusal(
+            "the cluster has ACLs, so brokers without authorization would not start. Keep "
+            f"auth.authorization=true, or remove the ACLs first with `kbroker acl remove`. {override}"
+        )
+
+
+def ready_pods(wanted: Json) -> list[Json]:
+    return [pod for pod in broker_pods(wanted).values() if state_of(pod, 0, wanted).is_ready]
+
+
+def variables_of(pods: list[Json]) -> dict[str, str | None]:
+    containers = [each for pod in pods for each in pod["spec"]["containers"]]
+    return {each["name"]: each.get("value") for one in containers for each in one.get("env", [])}
 
 
 def check_image(wanted: Json, installed: Json) -> None:
