@@ -276,13 +276,18 @@ class Provisioner:
         def values_of(step: Step) -> dict[str, Mapping[str, str | None]]:
             return {each.name: each.values for each in plan.changes if each.step is step}
 
-        configured, growing = values_of(Step.CONFIGURE_TOPIC), values_of(Step.ADD_PARTITIONS)
+        configured = values_of(Step.CONFIGURE_TOPIC)
+        growing = {
+            each.name: int(each.values["partitions"] or 0) - int(each.before["partitions"])
+            for each in plan.changes
+            if each.step is Step.ADD_PARTITIONS
+        }
         topics = [
             ProposedChange(
                 admin.TOPIC,
                 name,
                 configured.get(name, {}),
-                adds_partitions=name in growing,
+                adds_partitions=growing.get(name, 0),
                 before=self._state.topic_configs.get(name, {}),
             )
             for name in configured | growing

@@ -1,6 +1,10 @@
 """The coordinator commits offset 0 in added partitions, for the groups that already read the topic."""
 
+from contextlib import closing
+
+import confluent_kafka
 import pytest
+from confluent_kafka.admin import AdminClient, NewPartitions
 
 from kbroker.cluster.commands import CreatePartitions, MorePartitions
 from kbroker.config import groups as group_config
@@ -8,9 +12,11 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.coordinator import ADDITION_SECONDS
 from kbroker.groups.events import Offset
 from kbroker.replication.partition import Partition
+from kbroker.testing import Broker
 from tests.support.consumer_groups import Consumer, consumer_house
 from tests.support.in_memory_broker import NODE
 from tests.support.streams_groups import Streamer, streams_house
+from tests.support.waiting import LIMIT_S, eventually
 
 OLD, QUIET, NEW = ("t", 0), ("t", 1), ("t", 2)
 
@@ -183,3 +189,24 @@ def test_a_topic_that_is_deleted_at_once_leaves_no_offsets(house):
     house.settle()
 
     assert {} == house.committed("g") == house.again().committed("g")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_stock_consumer_that_starts_at_the_end_reads_the_first_record_of_an_added_partition(protocol):
+    with Broker() as broker:
+        broker.create_topic("t", 1)
+        servers = {"bootstrap.servers": broker.bootstrap_servers}
+        options = servers | {"group.id": "g", "group.protocol": protocol}
+        with closing(confluent_kafka.Consumer(options)) as consumer:
+            consumer.subscribe(["t"])
+            eventually(lambda: consumer.poll(0.05) or consumer.assignment(), "the consumer has joined")
+            consumer.commit(offsets=[confluent_kafka.TopicPartition("t", 0, 0)], asynchronous=False)
+        admin = AdminClient(servers)
+        admin.create_partitions([NewPartitions("t", 2)])["t"].result(LIMIT_S)
+        broker.produce("t", "first", partition=1)
+
+        with closing(confluent_kafka.Consumer(options)) as consumer:
+            consumer.subscribe(["t"])
+
+            assert b"first" == eventually(lambda: consumer.poll(0.05), "a record arrives").value()
