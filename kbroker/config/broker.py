@@ -774,9 +774,9 @@ class BrokerOptions:
     )  # fmt: skip
     offsets_retention_minutes: int = option(
         "offsets.retention.minutes", INT, 7 * 24 * 60, at_least=1,
-        doc="How long the committed offsets of an empty group are retained. For a classic group, the time is "
-        "measured from when the group became empty. For a group that uses the consumer protocol or the streams "
-        "protocol, or that commits without members, it is measured from each partition's last commit.",
+        doc="How long the committed offsets of an empty group are retained. The time is measured from when the "
+        "group became empty. For a group that has never had members, it is measured from each partition's last "
+        "commit.",
     )  # fmt: skip
     offsets_retention_check_interval_ms: int = option(
         "offsets.retention.check.interval.ms", LONG, 10 * MINUTE_MS, at_least=1,
