@@ -233,6 +233,7 @@ class Change:
         "tiering_switched",
         "topics_created",
         "topics_deleted",
+        "users_deleted",
     )
 
     def __init__(self) -> None:
@@ -253,6 +254,7 @@ class Change:
         self.shards_changed = False
         self.intents_changed = False
         self.level_changed = False  # a higher feature level has come into use
+        self.users_deleted: list[str] = []  # the SCRAM users that have lost their last credential
         self.acls_added: list[Acl] = []
         self.acls_removed: list[Acl] = []
         # The tiered partitions whose records in the bucket were extended or trimmed, by topic id and partition.
@@ -274,6 +276,7 @@ class Change:
             or self.shards_changed
             or self.intents_changed
             or self.level_changed
+            or self.users_deleted
             or self.acls_added
             or self.acls_removed
             or self.archives_changed

@@ -60,6 +60,8 @@ class Changes:
             self._follow_quotas()
         if change.acls_added or change.acls_removed or change.level_changed:
             self._follow_acls(change.acls_added, change.acls_removed)
+        if change.users_deleted and services.authenticator is not None:
+            services.authenticator.stored_users_deleted(change.users_deleted)
         services.drained.apply(change)
         services.groups.shards.resign_moved(change)
         services.transactions.shards.resign_moved(change)

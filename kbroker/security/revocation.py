@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ssl
 from collections import defaultdict
+from collections.abc import Iterable
 from functools import lru_cache
 from hashlib import sha256
 from math import inf
@@ -70,6 +71,19 @@ def issuers_without_crl(truststore: Truststore) -> list[str]:
     return sorted(names - {crl_of(pem).issuer for pem in truststore.crls})
 
 
+def revoked_subject(certificate: bytes, crls: Iterable[str]) -> str | None:
+    """Return the subject of a DER certificate if one of these PEM lists revokes it, and otherwise None."""
+    try:
+        names = names_of(certificate)
+    except ValueError:
+        return None
+    return names.subject if _is_listed(names, map(crl_of, crls)) else None
+
+
+def _is_listed(names: Names, crls: Iterable[Crl]) -> bool:
+    return any(crl.issuer == names.issuer and names.serial in crl.serials for crl in crls)
+
+
 class ChainCheck:
     """A check that rejects a peer if any certificate in its chain is revoked. Each TLS context has its own."""
 
@@ -127,7 +141,7 @@ class ChainCheck:
         return chain
 
     def _is_revoked(self, names: Names) -> bool:
-        return any(crl.issuer == names.issuer and names.serial in crl.serials for crl in self._crls)
+        return _is_listed(names, self._crls)
 
 
 def _refusal(why: str) -> ssl.SSLCertVerificationError:

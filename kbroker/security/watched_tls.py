@@ -1,11 +1,13 @@
 """`WatchedTls` rebuilds the TLS context of a listener or of inter-broker connections when its options or files change.
 
-A connection keeps the context that it started with, so a reload does not drop any connection.
+A connection keeps the context that it started with, so a reload does not drop any connection. The owner of the
+connections can use `on_crls` to close those whose certificate was revoked.
 """
 
 from __future__ import annotations
 
 import ssl
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -44,11 +46,16 @@ class WatchedTls:
             self._fields["links"] = "to brokers" if client else "from brokers"
         self._next_look = clock.monotonic() + LOOK_SECONDS
         self._logged_failure = ""
+        self._on_crls: Callable[[Sequence[str]], None] = lambda crls: None
         options = settings.tls(listener)
         # The options and file metadata of the last load, or None if part of it was rejected and must be retried. The
         # metadata is read before the contents, so that a file that changes in between is read again.
         self._loaded: object = (options, _stamps(options))
         self._use(options, read_keystore(options), read_truststore(options))
+
+    def on_crls(self, call: Callable[[Sequence[str]], None]) -> None:
+        """Call `call` after each change, with all PEM revocation lists that new connections are checked against."""
+        self._on_crls = call
 
     def context(self) -> Context:
         """Return the context for a new connection."""
@@ -69,6 +76,7 @@ class WatchedTls:
             keystore, faults = self._keystore, [*faults, str(error)]
         if (options, keystore, truststore) != (self._options, self._keystore, self._truststore):
             self._use(options, keystore, truststore)
+            self._on_crls(() if truststore is None else truststore.crls + truststore.unusable_crls)
             self._warn_if_links_fail()
         if faults:
             raise StartError(" ".join(dict.fromkeys(faults)))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
@@ -132,6 +132,11 @@ class Connections:
     def authenticate_with(self, authenticator: Authenticator) -> None:
         """Let `authenticator` authenticate the connections of its listeners, until `close_all` stops it."""
         self._authenticators = dict.fromkeys(authenticator.listeners, authenticator)
+
+    def close_revoked(self, listener: str, crls: Sequence[str]) -> None:
+        """Close a listener's connections whose client certificate is in one of these PEM revocation lists."""
+        if authenticator := self._authenticators.get(listener):
+            authenticator.revocations.crls_changed(listener, crls)
 
     def add(
         self, sock: Any, address: Any, listener: str, dispatcher: FrameHandler, secure: Secure | None

@@ -97,6 +97,8 @@ class Listeners:
     def serve(self, connections: Connections, dispatcher: FrameHandler) -> None:
         """Accept clients."""
         self._clients = partial(connections.add, dispatcher=dispatcher)
+        for listener, tls in self._tls.items():
+            tls.on_crls(partial(connections.close_revoked, listener))
         self._accept(self._sockets)
         self._release_early()
 

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from kbroker.config import Settings
@@ -39,6 +39,10 @@ class TlsListener:
     def watch(self, jobs: JobGroup) -> None:
         """Check the TLS files and expiry dates periodically until `jobs` is cancelled, even if no client connects."""
         jobs.every(WATCH_SECONDS, self._check).wake()
+
+    def on_crls(self, call: Callable[[Sequence[str]], None]) -> None:
+        """Call `call` with the PEM revocation lists whenever the TLS options or files have changed."""
+        self._tls.on_crls(call)
 
     def _check(self) -> None:
         self._tls.look()

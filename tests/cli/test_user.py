@@ -10,7 +10,7 @@ from base64 import b64decode
 import pytest
 
 from kbroker.cli import kafka_tools
-from kbroker.client import connection
+from kbroker.client import connection, users
 from kbroker.client.errors import LoginRefused
 from kbroker.client.sasl import Credentials
 from kbroker.config import TlsOptions
@@ -228,6 +228,23 @@ def test_kafka_configs_sets_describes_and_deletes_a_credential(broker, capsys, l
 
     assert 0 == kafka_tools.main([*tool, "--alter", "--delete-config", "SCRAM-SHA-512"])
     log_in("sasl.username=cy", "sasl.password=a,b", code=1)
+
+
+def test_kafka_configs_replaces_a_mechanism_without_deleting_the_user(broker, capsys, monkeypatch):
+    async def delete_credential(cluster, user, mechanism):
+        assert {"SCRAM-SHA-256", "SCRAM-SHA-512"} == set((await users.describe_users(cluster, user))[user])
+        await delete(cluster, user, mechanism)
+
+    tool = ["kafka-configs", "-b", broker.bootstrap_servers, *ADMIN, "--user", "moving"]
+    delete = users.delete_credential
+    monkeypatch.setattr(users, "delete_credential", delete_credential)
+    assert 0 == kafka_tools.main([*tool, "--alter", "--add-config", "SCRAM-SHA-256=[password=a]"])
+
+    change = ["--delete-config", "SCRAM-SHA-256", "--add-config", "SCRAM-SHA-512=[password=a]"]
+    assert 0 == kafka_tools.main([*tool, "--alter", *change])
+
+    assert 0 == kafka_tools.main([*tool, "--describe"])
+    assert "'moving' are SCRAM-SHA-512=iterations=4096\n" in capsys.readouterr().out
 
 
 def test_a_session_is_renewed_before_the_requests_that_are_due(broker, cli, user, monkeypatch):

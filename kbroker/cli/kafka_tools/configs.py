@@ -163,10 +163,12 @@ async def _alter_credentials(
             "Alter quotas in a separate command"
         )
     credentials = {mechanism: _credential(mechanism, text) for mechanism, text in setting.items()}
-    for mechanism in deleting:
-        await users.delete_credential(cluster, user, mechanism)
+    # Add before deleting, because a user that is briefly without a credential loses its connections.
     for mechanism, (password, iterations) in credentials.items():
         await users.set_password(cluster, user, mechanism, password, iterations)
+    for mechanism in deleting:
+        if mechanism not in credentials:
+            await users.delete_credential(cluster, user, mechanism)
 
 
 def _credential(mechanism: str, text: str) -> tuple[str, int]:

@@ -29,16 +29,18 @@ class Users:
         saved.acls = list(self.acls)
 
     def install(self, saved: Snapshot, change: Change) -> None:
+        former_users = self.scram_users
         self.scram_users, self.scram_salt_key = dict(saved.scram_users), saved.scram_salt_key
+        change.users_deleted = [user for user in former_users if user not in self.scram_users]
         former_acls, self.acls = self.acls, dict.fromkeys(saved.acls)
         change.acls_added = [acl for acl in self.acls if acl not in former_acls]
         change.acls_removed = [acl for acl in former_acls if acl not in self.acls]
 
     def _alter_scram_users(self, command: c.AlterScramUsers, change: Change) -> list[KafkaError | None]:
         self.scram_salt_key = self.scram_salt_key or command.salt_key
-        return [self._alter_scram_user(wanted) for wanted in command.changes]
+        return [self._alter_scram_user(wanted, change) for wanted in command.changes]
 
-    def _alter_scram_user(self, wanted: c.ScramChange) -> KafkaError | None:
+    def _alter_scram_user(self, wanted: c.ScramChange, change: Change) -> KafkaError | None:
         before = self.scram_users.get(wanted.user, {})
         if any(new is None and code not in before for code, new in wanted.credentials.items()):
             return KafkaError(
@@ -46,8 +48,8 @@ class Users:
             )
         if after := {code: each for code, each in sorted((before | wanted.credentials).items()) if each}:
             self.scram_users[wanted.user] = after
-        else:
-            self.scram_users.pop(wanted.user, None)
+        elif self.scram_users.pop(wanted.user, None):
+            change.users_deleted.append(wanted.user)
         return None
 
     def _alter_acls(self, command: c.AlterAcls, change: Change) -> None:

@@ -6,7 +6,7 @@ The credentials of configured users are derived from their passwords in a thread
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from hashlib import blake2b
 from typing import NamedTuple, Protocol
@@ -60,6 +60,19 @@ class Users:
         self._timer: Timer | None = None
         self._stopped = False
         self._logged_failure = ""
+        self._on_deleted: Callable[[list[str]], None] = lambda users: None
+
+    def on_deleted(self, call: Callable[[list[str]], None]) -> None:
+        """Call `call` with the users that have just lost their last credential."""
+        self._on_deleted = call
+
+    def stored_deleted(self, users: list[str]) -> None:
+        """Handle the deletion of users from the cluster state. Those that the configuration names still exist."""
+        self._report_deleted(users, self.configured)
+
+    def _report_deleted(self, users: Iterable[str], remaining: Container[str]) -> None:
+        if deleted := [user for user in users if user not in remaining]:
+            self._on_deleted(deleted)
 
     @property
     def configured(self) -> Credentials:
@@ -99,8 +112,10 @@ class Users:
     def _load(self, done: Callable[[BaseException | None], None]) -> None:
         def loaded(derived: _Derived | None, error: BaseException | None) -> None:
             if derived is not None and derived is not self._derived:
+                removed = [user for user in self.configured if user not in derived.credentials]
                 self._derived = derived
                 logger.info("configured users loaded", users=len(derived.credentials))
+                self._report_deleted(removed, self._stored.scram_users)
             if not self._stopped:
                 again = partial(self._load, self._log_failure)
                 self._timer = self._clock.call_at(self._clock.monotonic() + RELOAD_SECONDS, again)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
 from kbroker.errors import StartError
@@ -16,6 +16,7 @@ from kbroker.security.principals import MappingRules, subject_of
 from kbroker.server.authentication.handshake import HANDSHAKE_THREADS, ThreadedHandshake
 from kbroker.server.authentication.pending import PendingConnections
 from kbroker.server.authentication.reports import CERTIFICATE, LoginReports
+from kbroker.server.authentication.revocations import Revocations
 from kbroker.server.authentication.step_queue import StepQueue
 from kbroker.server.connection_warnings import ConnectionWarnings
 
@@ -55,13 +56,15 @@ class Authenticator:
             if at.protocol == "SSL"
         }
         self._subject_of = lru_cache(SUBJECTS_KEPT)(subject_of)
-        self._logins: dict[object, Login] = {}  # by connection
+        self._logins: dict[Any, Login] = {}  # by connection
+        self.revocations = Revocations(clock, self._logins)
         self._mechanisms: Mechanisms | None = None
         if any(at.has_sasl for at in settings.listeners):
             from kbroker.server.authentication.login import Login, LoginContext
             from kbroker.server.authentication.mechanisms import Mechanisms
 
             self._mechanisms = Mechanisms(settings, stored, clock=clock, threads=threads, random=random)
+            self._mechanisms.users.on_deleted(self.revocations.users_deleted)
             checks = StepQueue(self.pending.has_time)
             context = LoginContext(settings, clock, self._mechanisms, self.pending, self.reports, checks)
             self._new_login: Callable[[Connection], Login] = partial(Login, context)
@@ -105,6 +108,11 @@ class Authenticator:
         """The credentials of the users that this broker's configuration names."""
         return {} if self._mechanisms is None else self._mechanisms.users.configured
 
+    def stored_users_deleted(self, users: list[str]) -> None:
+        """End the connections of users that were deleted from the cluster state."""
+        if self._mechanisms is not None:
+            self._mechanisms.users.stored_deleted(users)
+
     def begin(self, connection: Connection, stream: TlsStream | None) -> None:
         """Start authenticating a new connection on a TLS or SASL listener. Call this before reading from it."""
         self.pending.add(connection, connection.context.ip)
@@ -115,6 +123,8 @@ class Authenticator:
 
     def _take_certificate(self, connection: Connection, certificate: bytes | None) -> None:
         """Set the principal of an SSL listener's client from its verified certificate. SASL connections are skipped."""
+        if certificate is not None and not self.revocations.admit(connection, certificate):
+            return
         if connection in self._logins:
             return
         self.pending.remove(connection)
@@ -150,5 +160,6 @@ class Authenticator:
     def on_close(self, connection: Connection) -> None:
         """Forget a connection that has closed."""
         self.pending.remove(connection)
+        self.revocations.forget(connection)
         if (login := self._logins.pop(connection, None)) is not None:
             login.end()

@@ -84,6 +84,7 @@ class Login:
         "_state",
         "_user",
         "_version_requests",
+        "password_user",
     )
 
     def __init__(self, context: LoginContext, connection: Connection) -> None:
@@ -93,6 +94,8 @@ class Login:
         self._options = context.mechanisms.options[connection.context.listener]
         self._mechanism = ""
         self._user = ""  # set by the first successful exchange
+        # The SCRAM user whose password the client has presented or is presenting. Empty for a token or a JAAS password.
+        self.password_user = ""
         self._bare = False  # whether SASL messages are sent without Kafka headers (SaslHandshake v0)
         self._exchange: Exchange | None = None
         # The login's refusal, if any. If the refusal was sent as a SASL challenge, the client's next message ends the
@@ -172,8 +175,11 @@ class Login:
             self._delay(partial(self._close_with, slot, refusal))
             return slot
         self._mechanism, self._bare, self._state = mechanism, version == 0, State.EXCHANGE
-        self._exchange = mechanisms.exchange(self._options, mechanism)
+        self._exchange = mechanisms.exchange(self._options, mechanism, self._looked_up)
         return SaslHandshakeResponse(mechanisms=offered)
+
+    def _looked_up(self, user: str) -> None:
+        self.password_user = self._user or user  # a re-authentication cannot change the user
 
     def _begin_renewal(self, version: int) -> bool:
         now = self._context.clock.monotonic()
@@ -316,6 +322,7 @@ class Login:
         self._context.checks.remove(self._connection)
         if self._expiry is not None:
             self._expiry.cancel()
+        self._exchange = None
         self._connection.route(_drop)
 
 

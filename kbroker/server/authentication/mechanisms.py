@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -14,6 +15,7 @@ from kbroker.config.text import read_small
 from kbroker.errors import StartError
 from kbroker.observe import logs
 from kbroker.seams import Clock, Random, Threads, Timer
+from kbroker.security.credentials import ScramCredential
 from kbroker.security.sasl import plain, scram
 from kbroker.security.sasl.exchange import Exchange
 from kbroker.security.sasl.users import RELOAD_SECONDS, StoredUsers, Users
@@ -119,18 +121,21 @@ class Mechanisms:
                 self.options[listener] = options
                 logger.info("changed SASL options taken", listener=listener)
 
-    def exchange(self, options: SaslOptions, mechanism: str) -> Exchange:
-        """Return a new exchange of an enabled mechanism."""
+    def exchange(self, options: SaslOptions, mechanism: str, on_lookup: Callable[[str], None]) -> Exchange:
+        """Return a new exchange of an enabled mechanism. It calls `on_lookup` before it looks up a name in `users`."""
+
+        def find(user: str, scram_mechanism: scram.Mechanism) -> tuple[ScramCredential, bool]:
+            on_lookup(user)
+            return self.users.find(user, scram_mechanism)
+
         if mechanism in scram.BY_NAME:
             nonce = f"{self._random.getrandbits(NONCE_BITS):x}"
-            return scram.ScramServer(scram.BY_NAME[mechanism], self.users.find, nonce)
+            return scram.ScramServer(scram.BY_NAME[mechanism], find, nonce)
         if mechanism == PLAIN:
             if options.plain_passwords is not None:
                 return plain.PlainServer(partial(plain.check_listed, options.plain_passwords))
             # Use a single thread, so that a flood of wrong passwords occupies at most one core.
-            return plain.PlainServer(
-                partial(plain.check_derived, self.users.find, self._threads.pool("logins", 1))
-            )
+            return plain.PlainServer(partial(plain.check_derived, find, self._threads.pool("logins", 1)))
         from kbroker.security.sasl.oauth import OAuthServer
 
         assert options.oauth is not None

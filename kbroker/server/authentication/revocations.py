@@ -1,0 +1,97 @@
+"""`Revocations`: closes the connections of deleted users and of revoked client certificates.
+
+Credentials are checked only at a login, and an active connection never has to log in again. Without this module, a
+client would therefore keep its access for as long as it stays connected.
+
+Users
+-----
+A user is deleted when it has no credential left, either in the cluster state or in the configuration. The connections
+that it has at that moment are closed DELETED_USER_SECONDS later. They are closed even if the user exists again by then,
+because they were opened with the former password. A changed password closes nothing, so that a rotation causes no outage.
+
+Certificates
+------------
+A connection is closed as soon as a reloaded revocation list names the client's own certificate. An expired list or a
+removed CA closes nothing, because such a mistake would disconnect every client at once.
+
+Both rules also cover a login or a TLS handshake that began before the change and ends after it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING
+
+from kbroker.net.connection import Connection
+from kbroker.observe import logs
+from kbroker.seams import Clock
+
+if TYPE_CHECKING:
+    from kbroker.server.authentication.login import Login
+
+logger = logs.get_logger("security")
+
+# The time for which a deleted user keeps its connections. Java and kafka-python consumers fail if a login is refused, so
+# a user that is only briefly absent must be back before its clients reconnect. The users file is reread in this time.
+DELETED_USER_SECONDS = 10.0
+# The number of recent certificates whose bytes are shared by all connections that present them.
+CERTIFICATES_SHARED = 256
+
+
+class Revocations:
+    """The revocations of one broker. `logins` is a live view of the SASL state of its open connections."""
+
+    def __init__(self, clock: Clock, logins: Mapping[Connection, Login]) -> None:
+        self._clock = clock
+        self._logins = logins
+        self._certificates: dict[Connection, bytes] = {}  # in DER
+        self._shared = lru_cache(CERTIFICATES_SHARED)(bytes)
+        self._crls: dict[str, Sequence[str]] = {}  # the PEM lists of each listener's last reload
+
+    def users_deleted(self, users: Collection[str]) -> None:
+        """Schedule the close of the connections that these users have now."""
+        connections: dict[str, list[Connection]] = {user: [] for user in users}
+        for connection, login in self._logins.items():
+            if login.password_user in connections:
+                connections[login.password_user].append(connection)
+        when = self._clock.monotonic() + DELETED_USER_SECONDS
+        for user, found in connections.items():
+            if found:
+                self._clock.call_at(when, partial(_close, found, "the user was deleted", user=user))
+
+    def crls_changed(self, listener: str, crls: Sequence[str]) -> None:
+        """Close a listener's connections whose certificate is in one of these PEM revocation lists."""
+        self._crls[listener] = crls
+        connections: dict[bytes, list[Connection]] = {}
+        for connection, certificate in self._certificates.items():
+            if connection.context.listener == listener:
+                connections.setdefault(certificate, []).append(connection)
+        for certificate, found in connections.items():
+            self._close_if_revoked(found, listener, certificate)
+
+    def admit(self, connection: Connection, certificate: bytes) -> bool:
+        """Record a client's verified certificate. Close the connection and return False if it was revoked meanwhile."""
+        self._certificates[connection] = self._shared(certificate)
+        return not self._close_if_revoked([connection], connection.context.listener, certificate)
+
+    def forget(self, connection: Connection) -> None:
+        """Forget a connection that has closed."""
+        self._certificates.pop(connection, None)
+
+    def _close_if_revoked(self, connections: list[Connection], listener: str, certificate: bytes) -> bool:
+        if not (crls := self._crls.get(listener)):
+            return False
+        from kbroker.security.revocation import revoked_subject
+
+        subject = revoked_subject(certificate, crls)
+        if subject is not None:
+            _close(connections, "the certificate was revoked", listener=listener, subject=subject[:200])
+        return subject is not None
+
+
+def _close(connections: list[Connection], why: str, **fields: str) -> None:
+    if still_open := [each for each in connections if each.open]:
+        logger.info("connections closed", why=why, **fields, connections=len(still_open))
+        for connection in still_open:
+            connection.close(None)
