@@ -82,6 +82,10 @@ class Commands:
     def consuming(self, topic: str, partition: int, offset: int, *, has_schema: bool) -> str:
         """Return the command that prints a record."""
         place = ["--partition", str(partition), "--from", str(offset), "--max-records", "1"]
+        place += [
+            "--isolation",
+            "read_uncommitted",
+        ]  # the record may belong to an open or aborted transaction
         return self.of("consume", topic, *place, "--output", "json", *self._registry * has_schema)
 
     def producing(

@@ -162,10 +162,10 @@ def test_a_record_of_librdkafka_is_sent_again_to_its_partition_and_a_tombstone_n
 
     visitor.submit(f"/topics/{topic}/records/{partition}/0/resend", topic=topic)
     first = visitor.submit(f"/topics/{topic}/produce", key="anne", value_as="null")
-    question = visitor.submit(f"/topics/{topic}/produce", key="anne", value_as="null", hash_confirmed=1)
+    question = visitor.submit(f"/topics/{topic}/produce", key="anne", value_as="null", partitioner="murmur2")
 
     assert 2 == len(broker.records(topic, partition))
-    assert f"The keys of {topic} follow crc32" in first.text
+    assert "1 fit only crc32 and 0 fit only murmur2" in first.text
     assert f"Some producers put this key into partition {partition}" in question.text
 
 

@@ -19,6 +19,7 @@ from tests.support.console import (
     hidden_fields,
     run_command_of,
 )
+from tests.support.mirrors import begin, transactional
 from tests.support.odd_batches import store_unchecked
 from tests.support.serialized import JAVA
 
@@ -266,12 +267,12 @@ def test_the_command_of_a_round_sends_its_records_to_the_same_partitions(
     assert before + by_the_page + by_the_page == stored()
 
 
-def hashed_by_crc32(broker, name):
+def hashed_by_crc32(broker, name, keys=60):
     """Create a topic whose keys librdkafka has placed, and return their partitions."""
     broker.create_topic(name, 6)
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
     producer.list_topics(name, LIMIT_S)
-    for number in range(12):
+    for number in range(keys):
         producer.produce(name, b"v", b"customer-%d" % number)
     assert 0 == producer.flush(LIMIT_S)
     return partitions_of_keys(broker, name)
@@ -281,48 +282,52 @@ def partitions_of_keys(broker, topic):
     return {(each.key, each.partition) for each in broker.records(topic)}
 
 
-def test_a_tombstone_by_the_other_hash_is_asked_about_and_then_reaches_its_key(broker, visitor, topic):
+def test_a_tombstone_follows_the_partitioner_of_its_topic(broker, visitor, topic):
     name = f"{topic}-crc32"
     placed, path = hashed_by_crc32(broker, name), f"/topics/{name}/produce"
 
-    asked = visitor.submit(path, key="customer-2", value_as="null", partitioner="murmur2")
-    confirming = visitor.post(path, **hidden_fields(asked), partitioner="crc32")
-    assert 12 == len(broker.records(name))
+    confirming = visitor.submit(path, key="customer-2", value_as="null")
     visitor.follow(visitor.post(path, **hidden_fields(confirming), confirmed=1))
 
-    assert "fit only crc32 and 0 fit only murmur2" in asked.text
-    assert (13, placed) == (len(broker.records(name)), partitions_of_keys(broker, name))
+    assert (61, placed) == (len(broker.records(name)), partitions_of_keys(broker, name))
 
 
-def test_a_person_may_keep_the_other_hash(broker, visitor, topic):
+@pytest.mark.parametrize("answer", ["crc32", "murmur2"])
+def test_too_few_keys_lead_to_a_question_whose_answer_is_used(broker, visitor, topic, answer):
     name = f"{topic}-crc32"
-    placed, path = hashed_by_crc32(broker, name), f"/topics/{name}/produce"
+    placed, path = hashed_by_crc32(broker, name, keys=12), f"/topics/{name}/produce"
 
     asked = visitor.submit(path, key="customer-2", value="v")
-    visitor.follow(visitor.post(path, **hidden_fields(asked), partitioner="murmur2"))
+    assert (12, True) == (len(broker.records(name)), "fit only crc32 and 0 fit only murmur2" in asked.text)
+    visitor.follow(visitor.post(path, **hidden_fields(asked), partitioner=answer))
 
-    assert placed < partitions_of_keys(broker, name)
+    assert (13, answer == "crc32") == (len(broker.records(name)), placed == partitions_of_keys(broker, name))
     assert "The partitioner must be murmur2 or crc32" in visitor.submit(path, key="k", partitioner="md5").text
 
 
-def test_copies_are_offered_the_hash_of_their_source_and_asked_about_that_of_their_target(
-    broker, visitor, topic
-):
-    source, target = f"{topic}-crc32", broker.create_topic(f"{topic}-target", 6)
+def test_copies_follow_the_partitioner_of_their_target_or_else_that_of_their_source(broker, visitor, topic):
+    source = f"{topic}-crc32"
+    empty, filled = (broker.create_topic(f"{topic}-{each}", 6) for each in ("empty", "filled"))
     placed, path = hashed_by_crc32(broker, source), f"/topics/{source}/send"
-    one = next(each for each in broker.records(source) if each.key == b"customer-2")
-    record = f"/topics/{source}/records/{one.partition}/{one.offset}"
-    forms = [visitor.get(each) for each in (path, f"{record}/resend", f"{record}/edit")]
+    for key, _ in placed:
+        broker.produce(filled, b"v", key=key)
+    by_murmur2 = partitions_of_keys(broker, filled)
 
-    visitor.follow(visitor.post(path, **hidden_fields(forms[0]), topic=target, partitioner="crc32"))
-    visitor.follow(visitor.submit(f"{record}/resend", topic=target, partitioner="crc32"))
-    asked = visitor.post(path, **hidden_fields(forms[0]), topic=target, partitioner="murmur2")
-    assert f"The keys of {target} follow crc32" in asked.text
-    assert "follow crc32" in visitor.submit(f"{record}/resend", topic=target, partitioner="murmur2").text
-    visitor.follow(visitor.post(path, **hidden_fields(asked), partitioner="crc32"))
+    sent = [
+        visitor.follow(visitor.post(path, **hidden_fields(visitor.get(path)), topic=each))
+        for each in (empty, filled)
+    ]
 
-    assert all(b'value="crc32" selected' in form.body for form in forms)
-    assert (25, placed) == (len(broker.records(target)), partitions_of_keys(broker, target))
+    assert (placed, by_murmur2) == (partitions_of_keys(broker, empty), partitions_of_keys(broker, filled))
+    assert (120, True) == (len(broker.records(filled)), placed != by_murmur2)
+    assert ("--partitioner crc32" in sent[0].text, "--partitioner murmur2" in sent[1].text) == (True, True)
+
+
+def test_the_command_of_a_record_prints_it_although_its_transaction_is_open(broker, visitor, topic):
+    begin(producer := transactional(broker, topic), (topic, "open", None, 0))
+
+    assert "--max-records 1 --isolation read_uncommitted" in visitor.get(f"/topics/{topic}/records/0/0").text
+    producer.abort_transaction(LIMIT_S)
 
 
 def test_nothing_is_sent_if_records_of_the_preview_are_gone(broker, visitor, topic, send):

@@ -29,11 +29,10 @@ from starlette.responses import Response
 from kbroker.client.bodies import body_of
 from kbroker.client.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.client.errors import ClientError, Unreachable
-from kbroker.client.partitioners import MURMUR2
 from kbroker.client.producer import BATCH_BYTES, Producer, RecordRefused
 from kbroker.console.display import address
 from kbroker.console.page import INT64_MAX, Page, status_of
-from kbroker.console.pages.partitioning import choices, partitioner_of, question_about_hash
+from kbroker.console.pages.partitioning import choices, partitioner_for, selected_partitioner
 from kbroker.console.pages.selection import (
     Selection,
     chosen_in,
@@ -135,22 +134,22 @@ async def send(page: Page) -> Response:
         progress=progress,
         left=browser.offsets_left(found.cursor),
         back=address("topics", page.name, **chosen_in(page)),
-        onwards=_next_preview(page, current, found.cursor, progress),
+        onwards=_next_preview(page, current, found.cursor, progress, page.text("partitioner")),
         hidden=current.fields(page, start, progress)
         | {"to": cursor_text(found.cursor, ""), "count": len(entries)},
-        **choices(page, entries, len(topic.partitions)),
+        **choices(page),
     )
 
 
-def _next_preview(page: Page, current: _Round, start: Cursor, progress: _Progress) -> str:
-    target = {name: page.text(name) for name in ("topic", "partitioner")}
+def _next_preview(page: Page, current: _Round, start: Cursor, progress: _Progress, partitioner: str) -> str:
+    target = {"topic": page.text("topic"), "partitioner": partitioner}
     return address("topics", page.name, "send", **current.fields(page, start, progress), **target)
 
 
 async def _send_round(page: Page, current: _Round) -> Response:
     selection, start, ends, progress = current
     topic, stop = page.text("topic"), selection.cursor(page, "to", start) or start
-    await page.partitions_of_target(topic)
+    partitions = await page.partitions_of_target(topic)
     entries = progress.remaining(await _entries_between(selection, start, stop))
     _refuse_damage(page, entries)
     if selection.is_recreated or len(entries) != page.integer("count", 0, INT64_MAX):
@@ -160,12 +159,14 @@ async def _send_round(page: Page, current: _Round) -> Response:
     skipped = _places_in(page, "skip") & set(map(_place_of, entries))
     progress = _Progress(progress.sent, progress.skipped + len(skipped), progress.handled | skipped)
     entries = progress.remaining(entries)
-    producer = Producer(page.cluster, topic, partitioner=partitioner_of(page))
+    producer = Producer(page.cluster, topic, partitioner=selected_partitioner(page))
     placing = _Placing(producer, by_key=topic != page.name)
     if placing.by_key and any(entry.record.key is not None for entry in entries):
         back = address("topics", page.name, **chosen_in(page))
-        if question := await question_about_hash(page, topic, back):
-            return question
+        chosen = await partitioner_for(page, topic, partitions, back)
+        if isinstance(chosen, Response):
+            return chosen
+        producer.partitioner = chosen
     try:
         await _produce_in_time(page, placing, entries)
     except (KafkaError, ClientError) as error:
@@ -174,7 +175,8 @@ async def _send_round(page: Page, current: _Round) -> Response:
         return _failed(page, current._replace(progress=progress), placing, entries, error)
     progress = progress._replace(sent=progress.sent + len(entries))
     is_finished = all(stop[partition] >= end for partition, end in ends.items())
-    target = address("topics", topic) if is_finished else _next_preview(page, current, stop, progress)
+    onwards = _next_preview(page, current, stop, progress, producer.partitioner or "")
+    target = address("topics", topic) if is_finished else onwards
     sentence = f"Sent {counted(len(entries), 'record')} to {topic}."
     if progress.sent > len(entries) or progress.skipped:
         sentence += f" In total, {progress.sent:,} sent and {progress.skipped:,} skipped."
@@ -197,7 +199,7 @@ def _command(page: Page, placing: _Placing, entries: list[Entry], handled: froze
         *placing.as_jq(),
     ]
     partitioner = placing.producer.partitioner
-    choice = ["--partitioner", partitioner] if placing.by_key and partitioner != MURMUR2 else []
+    choice = ["--partitioner", partitioner] if placing.by_key and partitioner else []
     produce = page.commands.of("produce", placing.producer.topic, "--input", "json", *choice)
     program, file = shlex.quote(" | ".join(steps)), shlex.quote(f"{page.name}.jsonl")
     return f"jq -c {program} < {file} | {produce}  # after Download of the same selection"
@@ -296,7 +298,7 @@ def _failed(
         skip=_places_text(doubtful or ([refused] if refused else [])),
         hidden=current.fields(page, current.start, progress)
         | {"to": page.text("to"), "count": len(left), "topic": producer.topic}
-        | {"partitioner": producer.partitioner, "hash_confirmed": 1, CONTINUES: page.continued},
+        | {"partitioner": producer.partitioner or "", CONTINUES: page.continued},
         back=address("topics", page.name, **chosen_in(page)),
     )
 

@@ -1,52 +1,48 @@
-"""The partitioner field of the produce forms, and the warning shown if a topic's keys use a different partitioner."""
+"""The partitioner field of the produce forms, and the question that they ask if a topic's partitioner is unclear."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
 
 from starlette.responses import Response
 
-from kbroker.client.browsing import Entry
 from kbroker.client.errors import ClientError
 from kbroker.client.newest_keys import evidence_of
-from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, evidence_in
+from kbroker.client.partitioners import MURMUR2, PARTITIONERS
 from kbroker.console.page import Page
 
 
-def partitioner_of(page: Page) -> str:
-    """Return the partitioner selected in the form, by default murmur2."""
-    name = page.text("partitioner") or MURMUR2
-    if name not in PARTITIONERS:
+def choices(page: Page) -> dict[str, Any]:
+    """Return the template values for `partitioner_field`."""
+    named = [(name, f"{name}: {clients}") for name, clients in PARTITIONERS.items()]
+    return {"partitioners": [("", "automatic"), *named], "partitioner": page.text("partitioner")}
+
+
+def selected_partitioner(page: Page) -> str | None:
+    """Return the partitioner that is selected in the form, or None for an automatic choice."""
+    name = page.text("partitioner")
+    if name and name not in PARTITIONERS:
         raise ClientError(f"the partitioner must be {' or '.join(PARTITIONERS)}, not {name!r}")
-    return name
+    return name or None
 
 
-def choices(page: Page, entries: Iterable[Entry] = (), partitions: int = 0) -> dict[str, Any]:
-    """Return the template values for `partitioner_field`.
+async def partitioner_for(page: Page, topic: str, partitions: int, back: str) -> str | Response:
+    """Return the partitioner for keys that are sent to `topic`, or a page that asks for it.
 
-    The default is murmur2, unless the keys in `entries` show that another partitioner chose their partitions.
-    `partitions` is the partition count of their topic.
+    The automatic choice is that of `kbroker produce`. If `topic` has no keys yet, the page's own topic decides, so that
+    copies are partitioned like their originals.
     """
-    found = evidence_in(((each.record.key, each.partition) for each in entries), partitions)
-    return {
-        "partitioners": [(name, f"{name}: {clients}") for name, clients in PARTITIONERS.items()],
-        "partitioner": page.text("partitioner")
-        or (CRC32 if found.only_crc32 > found.only_murmur2 else MURMUR2),
-    }
-
-
-async def question_about_hash(page: Page, topic: str, back: str) -> Response | None:
-    """Return a confirmation page if the topic's newest keys were placed by another partitioner than the selected one."""
-    # The user confirms a tombstone only after confirming the partitioner, so `is_confirmed` covers both questions.
-    if "hash_confirmed" in page.fields or page.is_confirmed:
-        return None
-    chosen = partitioner_of(page)
-    found = await evidence_of(page.cluster, topic)
-    other = CRC32 if found.only_crc32 > found.only_murmur2 else MURMUR2
-    if other == chosen or found.only_crc32 == found.only_murmur2:
-        return None
-    reason, clients = found.in_words(topic), PARTITIONERS[other]
+    if (selected := selected_partitioner(page)) or partitions == 1:
+        return selected or MURMUR2
+    judged, evidence = topic, await evidence_of(page.cluster, topic)
+    if not evidence.keys and not evidence.is_late and topic != page.name:
+        judged, evidence = page.name, await evidence_of(page.cluster, page.name)
+    if not evidence.is_doubtful:
+        return evidence.partitioner
     return page.render(
-        "other_hash.html", topic=topic, chosen=chosen, other=other, reason=reason, clients=clients, back=back
+        "partitioner.html",
+        topic=topic,
+        reason=evidence.in_words(judged),
+        partitioners=PARTITIONERS,
+        back=back,
     )

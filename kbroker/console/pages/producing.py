@@ -21,7 +21,7 @@ from kbroker.console import record_form
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page
 from kbroker.console.pages.failed_jobs import is_in_its_groups_topic, is_verified
-from kbroker.console.pages.partitioning import choices, partitioner_of, question_about_hash
+from kbroker.console.pages.partitioning import choices, partitioner_for, selected_partitioner
 from kbroker.console.pages.records import entry_of
 from kbroker.console.pages.schemas import suggestions
 from kbroker.console.pages.selection import decoder_of
@@ -84,7 +84,7 @@ async def _choices_for(page: Page, entry: Entry, *, verify: bool = True) -> dict
     For a verified dead letter that contains a copy of the original record, that record's topic is suggested. Pass
     `verify=False` if the entry is already known not to be in its group's dead-letter topic.
     """
-    offered = choices(page, [entry], len((await page.cluster.topic(page.name)).partitions))
+    offered = choices(page)
     letter = letter_of(entry)
     if not letter.group or not letter.original or letter.topic == page.name:
         return offered | {"letter": None, "target": page.name}
@@ -135,14 +135,14 @@ async def _send(
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
     record = await _encoded(page, typed, schemas, types)
     back = address("topics", page.name)
-    if (
-        partition is None
-        and record.key is not None
-        and (question := await question_about_hash(page, topic, back))
-    ):
-        return question
+    partitioner = selected_partitioner(page)
+    if partition is None and record.key is not None:
+        chosen = await partitioner_for(page, topic, count, back)
+        if isinstance(chosen, Response):
+            return chosen
+        partitioner = chosen
     turn = secrets.randbelow(INT32_MAX)
-    async with Producer(page.cluster, topic, turn=turn, partitioner=partitioner_of(page)) as producer:
+    async with Producer(page.cluster, topic, turn=turn, partitioner=partitioner) as producer:
         if partition is None:
             partition = producer.any_partition() if record.key is None else producer.partition_of(record.key)
         command = page.commands.producing(topic, partition, typed, schemas, types)
