@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from contextlib import AsyncExitStack, closing
 from typing import TYPE_CHECKING
 
@@ -16,7 +17,8 @@ from kbroker.cli.output import printable
 from kbroker.cli.registry_option import is_typed, registry_of, registry_option
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.isolation import LEVELS
-from kbroker.client.positions import BEGINNING, Position
+from kbroker.client.position_text import is_after
+from kbroker.client.positions import BEGINNING, END, Position
 
 if TYPE_CHECKING:
     from kbroker.cli.records.sinks import Sink
@@ -223,6 +225,9 @@ async def consume(
             "--partition cannot be used with --group, because the group assigns the partitions. Remove "
             "--partition"
         )
+    # A group's committed offsets take precedence over --from, so a group may have records to read in any case.
+    if group is None and where is not None and until is not None:
+        _check_order(where, until)
     if key_separator is not None and session.json:
         raise click.UsageError(
             "--key-separator cannot be used with JSON output, which already includes the keys"
@@ -295,6 +300,12 @@ async def consume(
             if group is None and isolation is None:
                 raise Failure(words)
             click.echo(f"warning: {words}", err=True)
+
+
+def _check_order(where: Position, until: Position) -> None:
+    now = Position(time_ms=time.time_ns() // 1_000_000)
+    if is_after(now if where == END else where, until):
+        raise click.UsageError("--from is after --until, so no record can match. Swap them")
 
 
 async def _partitions_of(cluster: Cluster, topic: str, wanted: tuple[int, ...]) -> list[Place]:
