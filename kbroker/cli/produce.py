@@ -23,6 +23,7 @@ from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, Evidence
 from kbroker.sizes import counted, duration_text, size_text
 
 if TYPE_CHECKING:
+    from kbroker.cli.records.old_records import OldRecords
     from kbroker.cli.records.sources import Encoder, Source
     from kbroker.client.connection import Address
     from kbroker.client.producer import Producer
@@ -135,6 +136,11 @@ def no_such_file(name: str, words: Sequence[str], command: str) -> str:
     "--repartition", is_flag=True, help="With --input json, ignore the partition field and partition by key."
 )
 @click.option(
+    "--allow-expired",
+    is_flag=True,
+    help="With --input json, also send records that are so old that the topic's retention deletes them at once.",
+)
+@click.option(
     "--acks",
     type=click.Choice(list(ACKS)),
     default="all",
@@ -190,6 +196,7 @@ async def produce(
     partition: int | None,
     partitioner: str | None,
     repartition: bool,
+    allow_expired: bool,
     acks: str,
     compression: str,
     key_as: str,
@@ -241,10 +248,15 @@ async def produce(
         ) as producer,
     ):
         source: Source
+        old_records = None
         if form == "json":
             from kbroker.cli.records.json_lines import JsonSource
+            from kbroker.cli.records.old_records import OldRecords
 
-            source = JsonSource(producer, headers, partition, repartition=repartition, encoders=encoders)
+            old_records = OldRecords(cluster, topic, allows_expired=allow_expired)
+            source = JsonSource(
+                producer, headers, partition, old_records, repartition=repartition, encoders=encoders
+            )
         elif key is not None or empty_as_null or encoders:
             source = RecordSource(
                 producer,
@@ -265,6 +277,7 @@ async def produce(
             source = ValueSource(producer, encode_headers(headers), partition)
         names = (files or ("stdin",)) if form == "whole" else ()
         with (
+            _reporting_old_records(old_records),
             _reporting_interruption(producer, names),
             Progress("sending", total_bytes=None if files else bytes_of_stdin()) as progress,
         ):
@@ -336,6 +349,8 @@ def refuse_conflicts(given: dict[str, Any]) -> None:
         },
         "--repartition only applies to --input json, where each line can specify a partition. Remove "
         "--repartition": (given["repartition"] and form != "json"),
+        "--allow-expired only applies to --input json, where each line can specify a timestamp. Remove "
+        "--allow-expired": (given["allow_expired"] and form != "json"),
         "--partitioner and --partition both choose the partition. Remove one of them": (
             given["partitioner"] is not None and given["partition"] is not None
         ),
@@ -435,6 +450,17 @@ def _reporting_interruption(producer: Producer, names: Sequence[str]) -> Iterato
         with suppress(OSError):
             os.write(sys.stderr.fileno(), os.fsencode(f"{message}\n"))
         raise
+
+
+@contextmanager
+def _reporting_old_records(old_records: OldRecords | None) -> Iterator[None]:
+    """Warn about the records that were older than the topic's retention, even if the command fails later."""
+    try:
+        yield
+    finally:
+        if old_records is not None and old_records.warning:
+            with suppress(OSError):  # Ctrl-C may have killed the reader of stderr
+                click.echo(printable(old_records.warning), err=True)
 
 
 def _resume_advice(producer: Producer, names: Sequence[str]) -> str:

@@ -363,6 +363,14 @@ def _fallen(before: _Policy, after: _Policy) -> _Limits | None:
     return limits if min(limits) < inf else None
 
 
+def age_limit_ms(configs: Iterable[DescribeConfigsResourceResult]) -> float:
+    """Return the age at which a topic with these configs deletes records, or infinity if it does not."""
+    deciding = (
+        each for each in configs if each.name in ("cleanup.policy", "retention.ms", RETENTION_SUSPENDED)
+    )
+    return _limits(_defaults({}) | {"retention.ms": -1} | _parsed(deciding)).age_ms
+
+
 def _limits(policy: _Policy) -> _Limits:
     deletes = "delete" in policy["cleanup.policy"] and not policy[RETENTION_SUSPENDED]
     compacts = "compact" in policy["cleanup.policy"]

@@ -253,7 +253,7 @@ def ten(cli, topic):
         b'{"value": "%d", "partition": 0, "timestamp": %d}' % (n, 1_700_000_000_000 + n * 1000)
         for n in range(10)
     ]
-    cli("produce", topic, "-i", "json", stdin=b"\n".join(lines))
+    cli("produce", topic, "-i", "json", "--allow-expired", stdin=b"\n".join(lines))
     return topic
 
 

@@ -143,7 +143,7 @@ def test_the_lines_of_kcat_copy_a_topic(cli, broker, topic):
     printed = subprocess.run(kcat, capture_output=True, check=True, timeout=LIMIT_S).stdout
     copy = broker.create_topic(f"{topic}-copy", partitions=3)
 
-    done = cli("produce", copy, "-i", "json", stdin=printed)
+    done = cli("produce", copy, "-i", "json", "--allow-expired", stdin=printed)
 
     for partition in range(3):
         assert broker.records(topic, partition) == broker.records(copy, partition)
@@ -219,12 +219,12 @@ def test_the_command_in_a_hint_of_produce_sends_what_was_meant(
         ("-D", "-f '%s;'", b"a;b;"),
         ("-O", r"-f '%o %s\n'", b"0 a\n1 b\n"),
         ("-s", "--value-as int", b"97\n98\n"),
-        ("-Q", r"-p 0 --from @MILLISECONDS -e -n 1 -f '%o\n'", b"1\n"),
+        ("-Q", r"-p 0 --from @MILLISECONDS -e -n 1 --isolation read_uncommitted -f '%o\n'", b"1\n"),
     ],
 )
 def test_the_options_in_a_hint_of_consume_print_what_was_meant(cli, topic, option, words, expected):
     stdin = b'{"value":"a","timestamp":1700000000000}\n{"value":"b","timestamp":1700000000009}'
-    cli("produce", topic, "-p", 0, "-i", "json", stdin=stdin)
+    cli("produce", topic, "-p", 0, "-i", "json", "--allow-expired", stdin=stdin)
     assert words in cli("consume", topic, option, code=2).err
 
     assert expected == run_line(

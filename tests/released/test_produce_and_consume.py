@@ -92,7 +92,7 @@ def test_consume_begins_where_it_is_told(run):
     run("topic create begun -p 2 -c message.timestamp.after.max.ms=9223372036854775807")
     times = [1, YEAR_2030_MS, YEAR_2030_MS + 1000]
     records = [{"value": str(index), "partition": 1, "timestamp": time} for index, time in enumerate(times)]
-    run("produce begun -i json", "".join(json.dumps(record) + "\n" for record in records))
+    run("produce begun -i json --allow-expired", "".join(json.dumps(record) + "\n" for record in records))
 
     for where, values in {
         "beginning": "0\n1\n2\n",

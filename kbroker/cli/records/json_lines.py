@@ -17,6 +17,7 @@ import msgspec
 from kbroker import nesting
 from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
+from kbroker.cli.records.old_records import LIKE_SECONDS, OldRecords
 from kbroker.cli.records.sources import Encoder, now_ms, send_records
 from kbroker.client.decoding import plain
 from kbroker.client.decoding.decoded import SCHEMA_STEP
@@ -27,10 +28,6 @@ from kbroker.protocol.records import Headers, Record
 
 if TYPE_CHECKING:
     from kbroker.client.schemas.encoding import Encoder as SchemaEncoder
-
-# Timestamps that were probably meant as seconds: as seconds they fall between 1973 and 5138, but as milliseconds
-# before April 1973. They cause a notice but are sent unchanged, because copied records must keep their timestamps.
-LIKE_SECONDS = range(10**8, 10**11)
 
 Texts = dict[str, str | None] | list[tuple[str, str | None]]
 
@@ -82,6 +79,7 @@ class JsonSource:
         producer: Producer,
         headers: Headers,
         partition: int | None,
+        old_records: OldRecords,
         *,
         repartition: bool = False,
         encoders: Sequence[Encoder] = (),
@@ -89,20 +87,23 @@ class JsonSource:
         """With `repartition`, the `partition` field of each line is ignored."""
         self._repartition, self._encoders = repartition, {each.part: each for each in encoders}
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
+        self._old_records = old_records
         self._decode = msgspec.json.Decoder(Line).decode
         self.notice = ""  # a warning about the input, which is shown to the user
 
     async def send(self, lines: list[bytes], first: int) -> None:
         """Send each line to the partition that it specifies, or else to the partition for its key."""
         now = now_ms()
-        await send_records(
-            self._producer,
-            (
-                (number, *self._read(line, number, now))
-                for number, line in enumerate(lines, first)
-                if line.strip()
-            ),
-        )
+        numbered = [
+            (number, *self._read(line, number, now))
+            for number, line in enumerate(lines, first)
+            if line.strip()
+        ]
+        admitted = await self._old_records.admit([record.timestamp for _, record, _ in numbered], now)
+        await send_records(self._producer, numbered[:admitted])
+        if admitted < len(numbered):
+            number, record, _ = numbered[admitted]
+            raise self._old_records.refusal(number, record.timestamp, now)
 
     def _read(self, text: bytes, number: int, now: int) -> tuple[Record, int | None]:
         try:

@@ -22,11 +22,11 @@ def test_json_lines_go_in_and_come_out_the_same(cli, broker, topic):
         b'{"key_base64": "/w==", "value": null, "partition": 1, "timestamp": 5}\n'
         b'{"value": "text", "headers": [["h", "1"], ["h", "2"]], "partition": 1, "timestamp": 6}\n'
     )
-    cli("produce", topic, "-i", "json", stdin=line)
+    cli("produce", topic, "-i", "json", "--allow-expired", stdin=line)
 
     first = cli("consume", topic, "-e", "-o", "json")
     copy = broker.create_topic(f"{topic}-copy", partitions=3)
-    cli("produce", copy, "-i", "json", stdin=first.out.encode())
+    cli("produce", copy, "-i", "json", "--allow-expired", stdin=first.out.encode())
     second = cli("consume", copy, "-e", "-o", "json")
 
     place = {"topic": topic, "partition": 1}
@@ -61,7 +61,7 @@ HEADERS = st.lists(st.tuples(st.text(max_size=3), DATA), max_size=3).map(tuple)
 def test_any_record_that_consume_writes_is_read_the_same(key, value, headers, timestamp):
     line = msgspec.json.encode(document(("orders", 2), Record(7, timestamp, key, value, headers)))
 
-    record, partition = JsonSource(None, (), None)._read(line, 1, 0)
+    record, partition = JsonSource(None, (), None, None)._read(line, 1, 0)
 
     assert (2, (-1, timestamp, key, value, headers)) == (partition, record)
 
@@ -83,7 +83,7 @@ def test_any_bytes_in_a_line_of_kcat_are_read_the_same(key, value):
         value_text,
     )
 
-    assert ((-1, 5, key, value, (("h", key),)), None) == JsonSource(None, (), None)._read(line, 1, 0)
+    assert ((-1, 5, key, value, (("h", key),)), None) == JsonSource(None, (), None, None)._read(line, 1, 0)
 
 
 @pytest.mark.parametrize("form", [{"a": "/w==", "b": None}, [["a", "/w=="], ["b", None]]])
@@ -95,6 +95,7 @@ def test_headers_of_bytes_are_an_object_or_a_list(cli, broker, topic, form):
 
 def test_a_time_in_seconds_is_sent_as_it_stands_and_told_of(cli, broker, topic):
     """A copy of records must have their times, whatever they are."""
+    cli("topic", "alter", topic, "-c", "retention.ms=-1")
     lines = b'{"timestamp": 5}\n{"timestamp": 1766069000}\n{"timestamp": 1766069001}\n'
 
     done = cli("produce", topic, "-p", 0, "-i", "json", stdin=lines)
