@@ -106,6 +106,14 @@ async def create_topic(
     return created
 
 
+def is_denied(topic: MetadataResponseTopic, operation: int) -> bool:
+    """Return whether Metadata that was requested with `operations` denies the user an ACL operation on the topic.
+
+    A broker older than Kafka 2.3 reports no permissions, and so denies nothing.
+    """
+    return (rights := topic.topic_authorized_operations) >= 0 and not rights >> operation & 1
+
+
 async def delete_topics(cluster: Cluster, names: list[str]) -> list[DeletableTopicResult]:
     """Delete topics, and return the result for each topic."""
     controller = await cluster.controller()

@@ -18,14 +18,13 @@ from collections.abc import Awaitable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 
 from kbroker.client import admin
-from kbroker.client.admin import Place
+from kbroker.client.admin import Place, is_denied
 from kbroker.client.cluster import Cluster
 from kbroker.client.config_sources import OF_THE_TOPIC
 from kbroker.client.errors import ClientError, Denied
 from kbroker.client.groups import committed, describe_group, list_groups
 from kbroker.client.lag import Progress, lags_of
 from kbroker.client.resets import obstacle_of_members
-from kbroker.client.topics import is_denied
 from kbroker.config.topic_state import state_of
 from kbroker.config.topics import TAKES_DEAD_LETTERS, takes_dead_letters
 from kbroker.errors import ErrorCode, KafkaError

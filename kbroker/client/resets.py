@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from kbroker.client.admin import Place
+from kbroker.client.admin import Place, is_denied
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, Denied
 from kbroker.client.group_kinds import CLASSIC, DEAD, SHARE, Description
 from kbroker.client.groups import committed, describe_group
 from kbroker.client.positions import Position, offsets_of, within_logs
-from kbroker.client.topics import id_of, is_denied
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import Operation
 
@@ -85,7 +84,7 @@ async def check_topics(cluster: Cluster, group: str, places: Iterable[Place]) ->
             f"{', '.join(denied)}. Reset only the topics that you may read, or get the permission",
             denied,
         )
-    return {each.name or "": id_of(each) for each in topics}
+    return {each.name or "": each.topic_id.hex() for each in topics}
 
 
 async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping[Place, int]) -> list[str]:

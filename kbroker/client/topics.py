@@ -14,7 +14,6 @@ from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE, TopicState
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import uuid_text
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
-from kbroker.security.acls import Operation
 
 TIER_FIELDS = ("local_start", "local_bytes", "remote_bytes")
 
@@ -59,14 +58,6 @@ def has_tiers(partitions: list[dict[str, Any]]) -> bool:
 def id_of(topic: MetadataResponseTopic) -> str:
     """The topic's id as Kafka prints it: base64 for URLs, without padding."""
     return uuid_text(UUID(bytes=bytes(topic.topic_id)))
-
-
-def is_denied(topic: MetadataResponseTopic, operation: Operation) -> bool:
-    """Return whether Metadata that was requested with `operations` denies the user an operation on the topic.
-
-    A broker older than Kafka 2.3 reports no permissions, and so denies nothing.
-    """
-    return (rights := topic.topic_authorized_operations) >= 0 and not rights >> operation & 1
 
 
 async def mirroring_of(cluster: Cluster, name: str) -> str | None:

@@ -24,7 +24,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from typing import NamedTuple
 
-from kbroker.client.admin import EARLIEST, LATEST, Place, known_offsets, offsets_at
+from kbroker.client.admin import EARLIEST, LATEST, Place, is_denied, known_offsets, offsets_at
 from kbroker.client.browsing import Browser, Entry
 from kbroker.client.cluster import Cluster
 from kbroker.client.decoding.records import RecordDecoder
@@ -32,7 +32,6 @@ from kbroker.client.errors import ClientError
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.client.log_reader import Bounds, LogReader
 from kbroker.client.tasks import all_of
-from kbroker.client.topics import is_denied
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import Operation
 
