@@ -65,14 +65,6 @@ class Commands:
         """A builder for the commands that the client's warning messages suggest to this user."""
         return ClusterCommands(tuple(self._connection), (*self._cluster, *self._authority))
 
-    def granting_on_cluster(self, operation: str) -> str:
-        """Return the command that grants this user a cluster operation.
-
-        The administrator must add their own credentials.
-        """
-        commands = ClusterCommands((*self._cluster, *self._authority))
-        return commands.line("acl allow", self._user or "USER", operation, options=["--cluster"])
-
     def of_registry(self, verb: str, *names: str) -> str:
         """Return the command line for a subcommand that contacts only the schema registry."""
         options = [*self._registry, *self._login]
