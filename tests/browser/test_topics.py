@@ -146,7 +146,7 @@ def test_a_search_goes_on_by_itself_stops_on_request_and_resumes(page, topic, se
             more.click()
         expect(page.locator(".offset").nth(shown - 1)).to_be_visible()
 
-    expect(page.locator("#progress")).to_have_text("Searched all 120 offsets.")
+    expect(page.locator("#progress")).to_have_text("Searched all 120 offsets. Found 110 records.")
     expect(page.locator(".offset")).to_have_text([str(offset) for offset in range(119, 9, -1)])
 
 

@@ -83,21 +83,22 @@ def test_a_send_that_fails_in_its_second_round_continues_without_a_gap_or_a_dupl
 
 
 @pytest.mark.parametrize("fault, is_stored", [("lose_response", True), ("disconnect", False)])
-def test_a_lost_connection_leaves_only_its_records_in_doubt(faulty, impatient, fault, is_stored):
-    source, target = two_partitions(faulty, fault)
-    planned = getattr(faulty, fault)("Produce", topic=target, partition=1, times=None)
-    # Partition 0 is acknowledged first on the connection that both partitions share.
+def test_a_lost_connection_leaves_only_the_batch_in_flight_in_doubt(faulty, impatient, fault, is_stored):
+    source, target = faulty.create_topic(fault), faulty.create_topic(f"{fault}-target")
+    for letter in (b"a", b"b", b"c"):
+        faulty.produce(source, letter * 460_000)  # each record is sent as a batch of its own
+    planned = getattr(faulty, fault)("Produce", topic=target, nth=2, times=None)
     failed = submit(impatient, source, impatient.get(f"/topics/{source}/send"), topic=target)
     planned.cancel()
 
-    assert (503, 6 if is_stored else 3) == (failed.status, len(faulty.records(target)))
-    assert "Sent 3 of 6 records" in failed.text
-    assert "3 records may or may not have been written" in failed.text
-    assert f"Unconfirmed records Partition of {source} Offsets 1 0 to 2 Remaining" in failed.text
+    assert (503, 2 if is_stored else 1) == (failed.status, len(faulty.records(target)))
+    assert "Sent 1 of 3 records" in failed.text
+    assert "1 record may or may not have been written" in failed.text
+    assert f"Unconfirmed records Partition of {source} Offsets 0 1 Remaining" in failed.text
 
     impatient.follow(submit(impatient, source, failed, **({"skip": skip_of(failed)} if is_stored else {})))
 
-    assert [b"0", b"1", b"2", b"3", b"4", b"5"] == sorted(values_in(faulty, target))
+    assert [b"a", b"b", b"c"] == [value[:1] for value in values_in(faulty, target)]
 
 
 def test_a_response_that_is_lost_once_is_retried_without_a_duplicate(faulty):

@@ -56,6 +56,16 @@ def app(broker, registry):
         yield running
 
 
+def test_a_subject_links_to_its_topic_only_if_that_exists(reader, registry, topic):
+    names = (topic, f"{topic}-missing")
+    for name in names:
+        Api(registry.url).register(f"{name}-key", '"string"')
+
+    links = [reader.get(f"/schemas/{name}-key").link("Records of its topic") for name in names]
+
+    assert [f"/topics/{topic}", None] == links
+
+
 def form_of(page):
     """Return the fields that a browser would send of the form for a record."""
     body = page.body.decode()
