@@ -36,7 +36,8 @@ TESTS = {
     "jinja2": "console/test_display.py",
     "jmespath": "client/test_record_filters.py",
     "joserfc": "security/sasl/test_tokens.py",
-    "jsonschema": "schemas/test_json_schema.py schemas/test_protobuf_data.py schemas/test_numbers.py",
+    "jsonschema": "schemas/test_json_schema.py schemas/test_protobuf_data.py schemas/test_numbers.py"
+    " schemas/test_json_patterns.py",
     "msgspec": "peers/test_hello.py cluster/test_commands.py cluster/test_journal.py cluster/test_state.py"
     " client/test_decoding.py",
     "obstore": "bucket/test_cloud.py",
@@ -46,6 +47,7 @@ TESTS = {
     "protobuf": "schemas/test_protobuf.py schemas/test_protobuf_data.py",
     "pyyaml": "provisioning/test_file.py",
     "referencing": "schemas/test_json_schema.py",
+    "regress": "schemas/test_json_patterns.py",
     "rich": "cli/test_output.py cli/test_table_layout.py",
     "starlette": "console/test_access.py console/test_pages.py",
     "uvicorn": "console/test_access.py registry/test_http.py",

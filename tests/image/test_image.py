@@ -66,7 +66,9 @@ def test_every_module_that_the_source_imports_is_in_the_image(docker):
     found = {node.module for node in nodes if isinstance(node, ast.ImportFrom)}
     found |= {alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names}
     never = re.compile("pytest|_typeshed|kbroker|mypy_extensions|typing_extensions")
-    of_extras = re.compile("opentelemetry|google|grpc_tools|.*httptools|jsonschema|obstore|referencing")
+    of_extras = re.compile(
+        "opentelemetry|google|grpc_tools|.*httptools|jsonschema|obstore|referencing|regress"
+    )
     names = sorted(name for name in found if not never.search(name))
     basic = [name for name in names if not of_extras.match(name)]
 

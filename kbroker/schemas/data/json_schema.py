@@ -12,8 +12,10 @@ from kbroker.schemas.data.codec import (
     Readable,
     TypeMismatch,
     parsed,
+    seconds_allowed,
     short,
 )
+from kbroker.schemas.data.ecma import ecma_patterns
 from kbroker.schemas.numbers import ExactFloat, ExactInt
 
 ERRORS_MAX = 20  # the most relevant of this many validation errors is reported
@@ -45,7 +47,8 @@ class JsonCodec:
             raise TypeMismatch(decoded_as, f"the schema has the title {self._title}")
         value = parsed(text, ExactFloat, ExactInt, _refuse)
         try:
-            error = best_match(islice(self._validator.iter_errors(value), ERRORS_MAX))
+            with ecma_patterns(seconds_allowed(len(text))):
+                error = best_match(islice(self._validator.iter_errors(value), ERRORS_MAX))
             data = text.strip().encode()
         except RecursionError:
             raise BadData(TOO_DEEP) from None
