@@ -76,7 +76,8 @@ def offer(
         arguments = [name, *_connection(servers, login_file), "--socket-fd", str(listeners[0].fileno())]
         if console and registry:
             arguments += ["--registry-fd", str(registry.fileno())]
-            # Override any registry login in the user's environment, because it is meant for another registry.
+            # Override the registry and its login in the user's environment, because they belong to another cluster.
+            variables[REGISTRY_VARIABLE] = ""
             variables[REGISTRY_LOGIN_VARIABLE] = "SASL_INHERIT" if login_file else ""
         elif registry and login_file:
             arguments.append("--require-login")

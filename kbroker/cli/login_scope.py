@@ -61,12 +61,6 @@ def login_variables(environment: Mapping[str, str], *, is_mirror_source: bool) -
     return {} if is_mirror_source else environment
 
 
-def registry_login_variable(url: str, environment: Mapping[str, str]) -> str:
-    """Return KBROKER_SCHEMA_REGISTRY_LOGIN if it may be sent to the registry at `url`, or else an empty string."""
-    own = environment.get(REGISTRY_VARIABLE)
-    return environment.get(REGISTRY_LOGIN_VARIABLE, "") if not own or _is_among(url, own) else ""
-
-
 def registry_for(
     reach: ClientSettings, flag: str | None, environment: Mapping[str, str]
 ) -> RegistrySettings | None:
@@ -83,7 +77,7 @@ def registry_for(
     from kbroker.client.schemas.settings import URL, registry_settings
 
     in_file = reach.registry_options.get(URL, "")
-    user_info = registry_login_variable(in_file if url is None else url, environment)
+    user_info = _registry_login_variable(in_file if url is None else url, environment)
     if url is not None and not _is_among(url, in_file) and (in_file or reach.profile):
         return _other_registry(reach, url, by, user_info)
     chosen = registry_settings(reach, url, by=by, user_info=user_info)
@@ -93,6 +87,27 @@ def registry_for(
     own = registry_settings(reach, None, by=by)
     assert own is not None
     return replace(own, endpoints=chosen.endpoints) if _has_login(own) else chosen
+
+
+def with_registry(options: Mapping[str, str], url: str, environment: Mapping[str, str]) -> dict[str, str]:
+    """Return a new profile's options with the registry at `url`, and with only the logins that belong to that address."""
+    from kbroker.client.schemas.settings import INHERIT, PREFIX, SOURCE, URL, USER_INFO
+
+    is_other = options.get(URL) and not _is_among(url, options[URL])
+    kept = {
+        name: value
+        for name, value in options.items()
+        if not (is_other and name.removeprefix(PREFIX).startswith(("basic.auth.", "bearer.auth.")))
+    }
+    if login := _registry_login_variable(url, environment):
+        kept[SOURCE if login.strip().upper() == INHERIT else USER_INFO] = login
+    return kept | {URL: url}
+
+
+def _registry_login_variable(url: str, environment: Mapping[str, str]) -> str:
+    """Return KBROKER_SCHEMA_REGISTRY_LOGIN if it may be sent to the registry at `url`, or else an empty string."""
+    own = environment.get(REGISTRY_VARIABLE)
+    return environment.get(REGISTRY_LOGIN_VARIABLE, "") if not own or _is_among(url, own) else ""
 
 
 def _other_registry(reach: ClientSettings, url: str, by: str, user_info: str) -> RegistrySettings:

@@ -87,7 +87,7 @@ def create(
       kbroker profile create prod --command-config prod.properties --read-only
     """
     from kbroker.cli.client_settings import load_properties
-    from kbroker.cli.login_scope import registry_login_variable
+    from kbroker.cli.login_scope import with_registry
     from kbroker.cli.profile_text import with_flags
 
     store = Profiles()
@@ -95,10 +95,7 @@ def create(
         raise Failure(f"the profile {name} already exists. Add --replace to overwrite it")
     options = with_flags(load_properties(flags["command_config"]), flags)
     if schema_registry is not None:
-        options[REGISTRY_URL] = schema_registry
-        if login := registry_login_variable(schema_registry, os.environ):
-            is_source = login.strip().upper() == "SASL_INHERIT"
-            options["basic.auth.credentials.source" if is_source else "basic.auth.user.info"] = login
+        options = with_registry(options, schema_registry, os.environ)
     if read_only:
         options[READ_ONLY] = "true"
     was_read_only = _is_read_only(store.file_of(name))

@@ -41,6 +41,7 @@ def test_a_secured_directory_keeps_its_secrets_and_every_service_needs_a_login(
     file.write_text("""{topics: [{name: orders}], schemas: [{subject: ids, schema: '"long"'}]}""")
     options = ["--brokers", "1", "--port", "0", "--data-dir", str(secrets.parent)]
     environment["KBROKER_PASSWORD"] = "for another cluster"
+    environment["KBROKER_SCHEMA_REGISTRY"] = "http://another.invalid"
 
     first = process("dev", "--secure", *options, "--apply", str(file))
     output = startup_output(first)

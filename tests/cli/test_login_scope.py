@@ -219,3 +219,19 @@ def test_a_new_profile_does_not_copy_the_login_of_another_registry(cli, tmp_path
         cli("profile", "create", name, "-b", "a:1", "--schema-registry", url)
 
     assert [False, True] == ["mine" in Profiles().file_of(name).read_text() for name in ("own", "other")]
+
+
+@FILE_LOGINS
+def test_a_new_profile_keeps_a_files_login_only_for_the_files_registry(cli, tmp_path, monkeypatch, login):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    [(option, value)] = login.items()
+    (file := tmp_path / "file").write_text(
+        f"bootstrap.servers=a:1\nschema.registry.url={OWN}\n{option}={value}\n"
+    )
+
+    for name, url in (("own", OWN), ("other", OTHER)):
+        cli("profile", "create", name, "--command-config", file, "--schema-registry", url)
+
+    assert [value, None] == [
+        load_properties(Profiles().file_of(name)).get(option) for name in ("own", "other")
+    ]

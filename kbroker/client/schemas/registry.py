@@ -386,7 +386,7 @@ class Registry:
 
     def _reject_token(self, authorization: str) -> bool:
         """Drop the SASL login's token after the registry has rejected it, and tell whether a new one is worth trying."""
-        tokens = self._sasl and self._sasl.tokens
+        tokens = None if self._sasl is None else self._sasl.tokens
         if tokens is None or self.settings.token or self.settings.login:
             return False
         return tokens.reject(authorization.removeprefix("Bearer "))
