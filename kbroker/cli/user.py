@@ -280,7 +280,7 @@ async def list_(session: Session) -> None:
 async def delete(session: Session, names: tuple[str, ...]) -> None:
     """Delete SCRAM users.
 
-    Their ACLs remain. Their open connections work until the sessions end.
+    Their ACLs remain. The brokers close their open connections after ten seconds.
 
     \b
     Examples:
