@@ -42,7 +42,6 @@ class Commands:
         self._login = [word for pair in files.items() for word in pair]
         if user and mechanism:
             self._login += ["--sasl-user", user, "--sasl-mechanism", mechanism]
-        self._user = user
         self._cluster = ["-b", ",".join(map(str, settings.bootstrap)), *["--tls"] * settings.tls]
         self._authority = ["--ca", files["--ca"]] if "--ca" in files else []
         self._connection = [*self._cluster, *self._login]
