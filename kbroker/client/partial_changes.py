@@ -40,7 +40,7 @@ class Commits:
 
 
 def _listed(places: Iterable[Place]) -> str:
-    """Format partitions as the option --topic takes them, such as "orders:0,1 and payroll:0"."""
+    """Format partitions by topic, such as "orders:0,1 and payroll:0"."""
     return " and ".join(
         f"{topic}:{','.join(str(index) for _, index in some)}"
         for topic, some in groupby(sorted(places), key=lambda place: place[0])

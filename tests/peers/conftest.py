@@ -96,6 +96,9 @@ class Member:
             self.clients.append((listener, None))
         sock.close()
 
+    def close_revoked(self, listener, crls):
+        """Stand in for `Connections`. No client is connected, because `add` closes each socket."""
+
     def stop(self):
         self.listeners.close()
         self.links.close()
