@@ -8,6 +8,7 @@ import os
 import re
 import sys
 import time
+from unittest.mock import ANY
 
 import pytest
 import trustme
@@ -222,7 +223,7 @@ def test_provisioning_gives_the_same_cluster_under_an_image_without_apply(load, 
 
         found = json.loads(client.single_commands.kbroker("export"))
     topic = {"name": "orders", "partitions": 2, "replication_factor": 1, "configs": {"retention.ms": "1000"}}
-    assert [topic] == found["topics"]
+    assert [topic | {"inherited": ANY}] == found["topics"]
     assert [allow("DESCRIBE_CONFIGS", "TOPIC", "orders", user="shop", prefixed=True).in_words()] == found[
         "acls"
     ]
