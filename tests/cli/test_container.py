@@ -125,6 +125,17 @@ def test_a_volume_that_is_covered_by_an_empty_anonymous_volume_stops_the_start()
     assert "/var/lib/kafka/logs" == settings_of(files, KAFKA_LOG_DIRS="/var/lib/kafka/logs").log_dir
 
 
+def test_a_log_directory_inside_the_anonymous_volume_stops_the_start_unless_it_has_its_own_volume():
+    mounts = {"/var/lib/kafka": Mount.VOLUME, DATA: Mount.ANONYMOUS}
+    inside = f"{DATA}/kraft/logs"
+
+    with pytest.raises(StartError, match=f"Mount your volume at {DATA} instead"):
+        settings_of(FakeFiles(mounts=mounts), KAFKA_LOG_DIRS=inside)
+
+    with_own = FakeFiles(mounts={**mounts, f"{DATA}/kraft": Mount.VOLUME})
+    assert inside == settings_of(with_own, KAFKA_LOG_DIRS=inside).log_dir
+
+
 def test_a_volume_for_scratch_files_does_not_stop_the_start():
     assert DATA == settings_of(FakeFiles(mounts={"/tmp": Mount.VOLUME, DATA: Mount.ANONYMOUS})).log_dir
 

@@ -198,7 +198,11 @@ def _log_dir(named: str, files: Files) -> str:
 
 
 def _unused_volume(log_dir: str, files: Files) -> str | None:
-    if posixpath.normpath(log_dir) != DATA or files.mount_at(DATA) is not Mount.ANONYMOUS:
+    """Return a volume that was probably meant for the data, if the data goes to the image's anonymous volume."""
+    folder = posixpath.normpath(log_dir)
+    while folder.startswith(f"{DATA}/") and not files.mount_at(folder):
+        folder = posixpath.dirname(folder)
+    if folder != DATA or files.mount_at(DATA) is not Mount.ANONYMOUS:
         return None
     return next((path for path in (DATA_PARENT, "/tmp") if files.mount_at(path) is Mount.VOLUME), None)
 
