@@ -42,7 +42,7 @@ def other_nodes(options: Mapping[str, str]) -> OtherNodes | None:
     voters, bootstrap = items(options, VOTERS), items(options, BOOTSTRAP)
     if len(voters) > 1:
         return OtherNodes(VOTERS, f"{VOTERS} lists {len(voters)} nodes", is_certain=True, names_several=True)
-    if len(bootstrap) > 1:
+    if len(bootstrap) > 1 and not _names_only_this_node(bootstrap, options):
         why = f"{BOOTSTRAP} lists {len(bootstrap)} nodes without their ids"
         return OtherNodes(BOOTSTRAP, why, is_certain=True, names_several=True)
     voter, own = voters[0].partition("@")[0].strip() if voters else "", node_id(options)
@@ -95,6 +95,11 @@ def items(options: Mapping[str, str], name: str) -> list[str]:
 
 def _is_controller(options: Mapping[str, str]) -> bool:
     return "controller" in options.get("process.roles", "controller")
+
+
+def _names_only_this_node(addresses: list[str], options: Mapping[str, str]) -> bool:
+    """Return whether the addresses are one port of this host under several names, such as localhost and 127.0.0.1."""
+    return len(set(map(_port, addresses))) == 1 and set(map(_host, addresses)) <= _own_hosts(options)
 
 
 def _own_hosts(options: Mapping[str, str]) -> set[str]:

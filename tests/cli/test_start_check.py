@@ -113,6 +113,7 @@ ONLY_ITSELF = "2@b:19092,ID@HOST:PORT,ID@HOST:PORT"
         (f"{VOTERS}=7@x:9093,8@y:9093,9@z:9093", ONLY_ITSELF),
         (f"{VOTERS}=1@a:9093", ONLY_ITSELF),
         (f"{BOOTSTRAP}=a:9093,b:9093,c:9093", "ID@a:19092,2@b:19092,ID@c:19092"),
+        (f"{BOOTSTRAP}=localhost:9093,localhost:9094", "2@localhost:19092,ID@localhost:PORT"),
         (f"{BOOTSTRAP}=x:9093,y:9093,z:9093 process.roles=broker", ONLY_ITSELF),
     ],
 )
@@ -140,6 +141,7 @@ def test_options_that_a_single_kafka_broker_may_have_get_a_warning_with_proposed
     [
         f"{VOTERS}=2@b:9093",
         f"{BOOTSTRAP}=localhost:9093",
+        f"{BOOTSTRAP}=localhost:9093,127.0.0.1:9093",
         f"{VOTERS}=1@a:9093,2@b:9093,3@c:9093 kbroker.cluster.voters=1@a:19092,2@b:19092,3@c:19092",
         "zookeeper.connect=z:2181 kbroker.cluster.open=true",
     ],
