@@ -25,7 +25,7 @@ SHOWN_MAX = 10
 
 
 @click.command("dump-log")
-@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True))
+@click.argument("files", nargs=-1, required=True, type=click.Path())
 @click.option("--deep-iteration", is_flag=True, help="Decode and check every record, and print its metadata.")
 @click.option(
     "--print-data-log",
@@ -51,6 +51,8 @@ def dump_log(files: tuple[str, ...], deep_iteration: bool, print_data_log: bool,
       kbroker dump-log data/orders-0/00000000000000000000.log --print-data-log
       kbroker dump-log --verify data/orders-0/*
     """
+    for path in files:
+        _check_reachable(path)
     depth = Depth(records=deep_iteration or print_data_log, data=print_data_log, verify=verify)
     known = {path: dump for path in files if (dump := dumper(path)) is not None}
     others = [path for path in files if path not in known]
@@ -75,6 +77,18 @@ def dumper(path: str) -> Dump | None:
     if name in JOURNAL_FILES:
         return journal.dump_journal
     return tables.dump_checkpoint if name in tables.CHECKPOINTS else DUMPERS.get(os.path.splitext(name)[1])
+
+
+def _check_reachable(path: str) -> None:
+    """Fail unless `path` exists. click's own check would also call a file in an unreadable folder missing."""
+    try:
+        os.stat(path)
+    except PermissionError:
+        raise click.UsageError(
+            f"{path}: permission denied. Run the command as the broker's user, or as a member of its group"
+        ) from None
+    except OSError:
+        raise click.UsageError(f"{path} does not exist") from None
 
 
 def _why_not(path: str) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import struct
 from pathlib import Path
 
@@ -376,6 +378,21 @@ def test_files_of_another_kind_are_refused_before_anything_is_shown(tmp_path):
 
     assert (2, "") == (result.exit_code, result.stdout)
     assert "partition.metadata" in result.stderr
+
+
+def test_a_file_in_a_folder_that_may_not_be_entered_is_not_called_missing(tmp_path, monkeypatch):
+    path, stat = written(tmp_path, SEGMENT, segment()), os.stat
+
+    def denied(name, **options):
+        """Stand in for the folder's mode, which does not restrict root."""
+        if name == str(path):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return stat(name, **options)
+
+    monkeypatch.setattr(os, "stat", denied)
+    result = run(path)
+
+    assert (2, True) == (result.exit_code, "permission denied. Run the command as" in result.output)
 
 
 def test_a_missing_file_is_refused(tmp_path):
