@@ -87,8 +87,8 @@ class NamedCluster:
         if address in self.members:
             return OtherCluster(
                 f"{address} belonged to cluster {self.id}, but now belongs to another cluster ({found}). Check "
-                "forwarded ports and advertised.listeners, or run this command again if the cluster was "
-                "replaced on purpose",
+                "forwarded ports and advertised.listeners. If the cluster was replaced on purpose, restart the "
+                "command, registry or mirror that reports this error",
                 detail=found,
             )
         return OtherCluster(
