@@ -32,7 +32,7 @@ def place_in(
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
             f"Unable to replicate the partition {replication_factor} time(s): only {len(takers)} broker(s) are "
-            "neither cordoned nor being removed.",
+            f"neither cordoned nor being removed. {_how_to_get_takers(state)}",
         )
     brokers = [broker for broker in takers if not broker.fenced]
     fenced = [broker for broker in takers if broker.fenced]
@@ -42,6 +42,27 @@ def place_in(
     )
     check_replication_factor(state, replication_factor)
     return placed
+
+
+def _how_to_get_takers(state: StateView) -> str:
+    """Return the sentences that name the brokers that take no replicas, and the fix."""
+    closed = sorted(id for id in state.brokers if not state.takes_replicas(id))
+    sentences = []
+    if cordoned := [id for id in closed if id not in state.intents.leaving]:
+        sentences.append(
+            f"{_brokers_are(cordoned)} cordoned. To uncordon broker {cordoned[0]}, run "
+            f"`kbroker config set broker {cordoned[0]} cordoned.log.dirs=`."
+        )
+    if leaving := [id for id in closed if id in state.intents.leaving]:
+        sentences.append(
+            f"{_brokers_are(leaving)} being removed. To keep broker {leaving[0]}, run "
+            f"`kbroker cluster remove {leaving[0]} --cancel`."
+        )
+    return " ".join([*sentences, "You can also add a broker, or use a lower replication factor."])
+
+
+def _brokers_are(ids: Sequence[int]) -> str:
+    return f"Brokers {', '.join(map(str, ids))} are" if ids[1:] else f"Broker {ids[0]} is"
 
 
 def replicas_max(state: StateView, brokers: int) -> int:

@@ -75,3 +75,24 @@ def test_an_obstacle_that_outlasts_a_balance_is_printed_once(capsys):
     report.show_obstacles(plan)
 
     assert 1 == capsys.readouterr().err.count("t-0: the disk of broker 3 is too full")
+
+
+@pytest.mark.slow
+def test_the_advice_of_a_refused_removal_shrinks_a_default_cluster_to_two_brokers(cli, monkeypatch):
+    config = {"kbroker.move.disk.percent.max": 100, "offsets.topic.num.partitions": 2}
+    with Cluster(3, config=config) as cluster:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster.bootstrap_servers)
+        cluster.create_topic("t", 1, replication_factor=3)
+        cli("produce", "t", stdin=b"before\n")
+        assert "before\n" == cli("consume", "t", "-e", "--group", "g", "--from", "start").out
+
+        refusal = cli("cluster", "remove", 2, code=1).err
+        assert "`kbroker topic alter TOPIC --replication-factor 2`" in refusal
+        assert "__consumer_offsets" not in refusal
+        cli("topic", "alter", "t", "--replication-factor", 2)
+        assert "broker 2 is empty" in cli("cluster", "remove", 2, *WITHIN_LIMIT).out
+        cluster.stop(2)
+        status_when(cli, lambda found: len(found["brokers"]) == 2)
+
+        cli("produce", "t", stdin=b"after\n")
+        assert "after\n" == cli("consume", "t", "-e", "--group", "g").out

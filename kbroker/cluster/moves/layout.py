@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from kbroker.cluster.entities import PartitionState, Topic
+from kbroker.cluster.internal_topics import InternalTopic
 from kbroker.cluster.moves.crowding import crowding, racks_of
 from kbroker.cluster.moves.room import Usage, rooms_of
 from kbroker.cluster.state import ClusterState
@@ -31,8 +32,8 @@ class Aims:
     # Topics whose replicas are not moved for balancing or for spreading across racks.
     excluded_topics: frozenset[str] = frozenset()
     disk_percent_max: int = 80
-    # Topics that drop their third replica if only two brokers remain after a removal.
-    shrinkable_topics: frozenset[str] = frozenset()
+    # The options of the internal topics, which drop replicas if only two brokers remain after a removal.
+    internal_topics: Mapping[str, InternalTopic] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)

@@ -2,7 +2,7 @@
 
 It first moves replicas off lost and leaving brokers. It then spreads replicas across racks, and balances the replica
 counts and finally the preferred leaders. It never changes a user's reassignment, and never plans more data for a broker
-than fits. It lowers a replication factor only for `Aims.shrinkable_topics`.
+than fits. It lowers a replication factor only for internal topics, when a removal leaves two brokers.
 """
 
 from __future__ import annotations
@@ -92,12 +92,17 @@ def _obstacle(placed: Placed) -> str | None:
 def _is_dropped(layout: Layout, placed: Placed, old: int) -> bool:
     """Return whether the replica on the leaving broker `old` is to be dropped instead of moved.
 
-    That applies to the third replica of a topic in `Aims.shrinkable_topics`, if no other broker can take it.
+    That applies to an internal topic when the cluster shrinks to two brokers. Users cannot lower its replication factor
+    first, because the controller would add the replica again. A replica that the topic's option does not ask for is also
+    dropped if the other brokers are cordoned or gone.
     """
-    if placed.topic.name not in layout.aims.shrinkable_topics or old not in layout.aims.leaving:
+    internal = layout.aims.internal_topics.get(placed.topic.name)
+    if internal is None or old not in layout.aims.leaving:
         return False
     staying = set(placed.planned) - layout.vacating
-    return len(staying) == 2 and staying.issuperset(layout.uncordoned) and not _obstacle(placed)
+    remaining = layout.state.brokers.keys() - layout.aims.leaving
+    others = layout.uncordoned if internal.has_spare_replica else remaining
+    return len(staying) == 2 and staying.issuperset(others) and not _obstacle(placed)
 
 
 def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) -> int | str:
@@ -109,11 +114,7 @@ def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) ->
         if id not in placed.planned
     }
     if not mates:
-        factor, brokers = len(placed.planned), len({*staying, *layout.uncordoned})
-        return (
-            f"the replication factor is {factor}, but only {brokers} broker(s) can host a replica. "
-            "Add or uncordon a broker, or lower the replication factor"
-        )
+        return _too_few(layout, placed, len({*staying, *layout.uncordoned}))
     # Choose the brokers whose rack is acceptable. A lost broker's replica may be rebuilt in any rack. A leaving
     # broker's replica must not worsen the spread across racks if any broker avoids that, even if the move must then
     # wait for that broker to start.
@@ -127,6 +128,24 @@ def _target(layout: Layout, placed: Placed, old: int, of_topic: Counter[int]) ->
     if not roomy:
         return _too_full(layout, running, may_delete=True)
     return min(roomy, key=lambda id: (mates[id], of_topic[id], layout.counts[id]))
+
+
+def _too_few(layout: Layout, placed: Placed, brokers: int) -> str:
+    """Return the message for a partition that has more replicas than the `brokers` that can host one."""
+    problem = (
+        f"the replication factor is {len(placed.planned)}, but only {brokers} broker(s) can host a replica"
+    )
+    if not brokers:
+        return f"{problem}. Add or uncordon a broker"
+    topic, first = "TOPIC", ""
+    if internal := layout.aims.internal_topics.get(placed.topic.name):
+        topic = placed.topic.name
+        if internal.replication_factor > brokers:  # the controller would add the replicas again
+            first = f"set {internal.replication_option}={brokers} on all brokers, restart them, and then "
+    return (
+        f"{problem}. Add or uncordon a broker, or {first}lower the replication factor with "
+        f"`kbroker topic alter {topic} --replication-factor {brokers}`"
+    )
 
 
 def _too_full(layout: Layout, brokers: list[int], *, may_delete: bool = False) -> str:

@@ -85,9 +85,7 @@ class Policy:
             spread_to=self.absences.steady(now) if self._can_spread else frozenset(),
             excluded_topics=frozenset(settings.kbroker_balance_excluded_topics),
             disk_percent_max=settings.kbroker_move_disk_percent_max,
-            shrinkable_topics=frozenset(
-                name for name, topic in internal_topics(settings).items() if topic.has_spare_replica
-            ),
+            internal_topics=internal_topics(settings),
         )
 
     def _overdue(self, now: float) -> frozenset[int]:

@@ -206,11 +206,14 @@ def test_two_replicas_of_an_internal_topic_mean_three_where_three_brokers_take_t
         (2, 3, (0,), {1, 2}),
         (2, 4, (0,), {1, 2, 3}),
         (2, 4, (0, 1), {2, 3}),
-        (3, 3, (0,), {0, 1, 2}),
+        (3, 3, (0,), {1, 2}),
+        (3, 4, (0,), {1, 2, 3}),
+        (3, 4, (0, 1), {2, 3}),
+        (3, 3, (0, 1), {0, 1, 2}),
         (2, 3, (0, 1), {0, 1, 2}),
     ],
 )
-def test_a_removal_drops_only_a_third_replica_that_was_not_asked_for_and_has_no_place(
+def test_a_removal_drops_the_third_replica_of_an_internal_topic_only_if_two_brokers_remain(
     factor, count, brokers, expected
 ):
     stage = with_offsets(factor, (0, 1, 2), *brokers, count=count)
@@ -218,6 +221,39 @@ def test_a_removal_drops_only_a_third_replica_that_was_not_asked_for_and_has_no_
     stage.settle()
 
     assert expected == set(stage.replicas("__consumer_offsets")[0])
+
+
+def test_a_removal_keeps_three_replicas_of_an_internal_topic_if_a_third_broker_is_only_cordoned():
+    stage = with_offsets(3, (0, 1, 2), 0, count=4)
+    stage.restart(3, cordoned=True)
+
+    stage.settle()
+
+    assert [(0, 1, 2)] == stage.replicas("__consumer_offsets")
+
+
+@pytest.mark.parametrize("factor", [1, 3])
+def test_a_blocked_internal_topic_names_its_option_if_the_replicas_would_return(factor):
+    stage = with_offsets(factor, (0, 1, 2), 1, 2)
+
+    after(stage, 1)
+
+    assert "`kbroker topic alter __consumer_offsets --replication-factor 1`" in stage.warnings[0]
+    assert (factor == 3) == ("set offsets.topic.replication.factor=1 on all brokers" in stage.warnings[0])
+
+
+def test_a_refused_placement_names_the_brokers_that_take_no_replicas():
+    stage = leaving(3)
+    for id in (1, 2):
+        stage.restart(id, cordoned=True)
+
+    with pytest.raises(KafkaError) as refused:
+        place_in(stage.state, partitions=1, replication_factor=3, start=0)
+
+    assert ErrorCode.INVALID_REPLICATION_FACTOR == refused.value.code
+    assert "Brokers 1, 2 are cordoned" in refused.value.message
+    assert "`kbroker config set broker 1 cordoned.log.dirs=`" in refused.value.message
+    assert "Broker 3 is being removed" in refused.value.message
 
 
 def test_a_broker_that_stays_down_keeps_its_third_replica_of_an_internal_topic():
