@@ -7,9 +7,10 @@ rules of `groups/added_partitions.py` from the outside, to name the other groups
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from contextlib import suppress
 
+from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.group_kinds import CONSUMER, SHARE, STREAMS, Description
 from kbroker.client.groups import OFFSETS_TOPIC, list_groups
@@ -27,6 +28,14 @@ _NO_COMMIT = ("has committed no offset in the topic", "have committed no offset 
 _NO_MEMBERS = ("has never had a subscribing member", "have never had a subscribing member")
 _TOO_MANY = ("is one of too many stopped groups", "are among too many stopped groups")
 _OTHER_BROKER = ("has a coordinator that is not kbroker", "have a coordinator that is not kbroker")
+_OLD_BROKER = (
+    "has a coordinator that runs kbroker before 0.25",
+    "have a coordinator that runs kbroker before 0.25",
+)
+
+# Brokers do not report their version. Those before 0.25 are recognized by their documentation of this option.
+_OPTION = "default.replication.factor"
+_OLD_DOCS = ("Default replication factor for new topics.", "Replicas of a new topic's partitions.")
 
 
 async def skipping_warnings(cluster: Cluster, added: Mapping[str, int]) -> list[str]:
@@ -44,6 +53,8 @@ async def skipping_warnings(cluster: Cluster, added: Mapping[str, int]) -> list[
         if not listed:
             return []
         groups = list((await lags_of(cluster, listed)).found.values())
+        readers = [group.group_id for group, rows in groups if any(row.topic in added for row in rows)]
+        on_old = await _with_old_coordinator(cluster, readers)
     finally:
         # The tools report silent brokers as gaps in their result, but the change itself does not need these brokers.
         for node in cluster.silent.keys() - silent_before:
@@ -53,8 +64,24 @@ async def skipping_warnings(cluster: Cluster, added: Mapping[str, int]) -> list[
     return [
         _warning(topic, names, reason)
         for topic, count in added.items()
-        for reason, names in _unhelped(groups, topic, count, shards=shards, is_kbroker=is_kbroker)
+        for reason, names in _unhelped(
+            groups, topic, count, shards=shards, is_kbroker=is_kbroker, on_old=on_old
+        )
     ]
+
+
+async def _with_old_coordinator(cluster: Cluster, groups: list[str]) -> set[str]:
+    """Return the groups whose coordinator runs a version before 0.25, if the user may describe the brokers' configs."""
+
+    async def is_old(node: int) -> bool:
+        with suppress(KafkaError):
+            configs = await admin.describe_configs(cluster, admin.BROKER, str(node), [_OPTION])
+            return any(each.documentation in _OLD_DOCS for each in configs)
+        return False
+
+    nodes = {group: node for group in groups if (node := cluster.known_coordinator(group)) is not None}
+    old = await cluster.ask_each(set(nodes.values()), is_old)
+    return {group for group, node in nodes.items() if old.get(node)}
 
 
 async def _shard_count(cluster: Cluster) -> int:
@@ -65,7 +92,13 @@ async def _shard_count(cluster: Cluster) -> int:
 
 
 def _unhelped(
-    groups: list[tuple[Description, list[Progress]]], topic: str, added: int, *, shards: int, is_kbroker: bool
+    groups: list[tuple[Description, list[Progress]]],
+    topic: str,
+    added: int,
+    *,
+    shards: int,
+    is_kbroker: bool,
+    on_old: Container[str],
 ) -> Iterator[tuple[tuple[str, str], list[str]]]:
     """Yield each reason for which readers of `topic` get no offsets, with the names of those groups."""
     found: dict[tuple[str, str], list[str]] = defaultdict(list)
@@ -80,6 +113,8 @@ def _unhelped(
             found[_NO_COMMIT].append(group.group_id)
         elif group.protocol_type not in (CONSUMER, STREAMS):
             found[_NO_MEMBERS].append(group.group_id)
+        elif group.group_id in on_old:
+            found[_OLD_BROKER].append(group.group_id)
         elif not group.members:
             stopped[java_hash(group.group_id) % shards].append(group.group_id)
     # The coordinator prefers the groups that committed last, but clients cannot see commit times.

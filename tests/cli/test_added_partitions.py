@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from kbroker.client import admin
 from kbroker.client.connection import Connection
 from kbroker.config import groups as group_config
 from kbroker.protocol.messages import consumer_protocol as m
@@ -89,3 +90,27 @@ def test_all_readers_are_named_if_the_broker_is_not_kbroker(cli, raw, monkeypatc
     done = cli("topic", "alter", "orders", "--partitions", 2)
 
     assert {"running": "it has a coordinator that is not kbroker"} == warned(done)
+
+
+@pytest.mark.parametrize(
+    "doc", ["Default replication factor for new topics.", "Replicas of a new topic's partitions."]
+)
+def test_readers_are_named_if_their_coordinator_is_older_than_0_25(cli, raw, monkeypatch, doc):
+    reader(raw, "running")
+    commit(raw, "elsewhere", {("other", 0): 0})
+    describe = admin.describe_configs
+
+    async def describe_as_old_broker(*arguments):
+        configs = await describe(*arguments)
+        for each in configs:
+            if each.name == "default.replication.factor":
+                each.documentation = doc
+        return configs
+
+    monkeypatch.setattr(admin, "describe_configs", describe_as_old_broker)
+
+    done = cli("topic", "alter", "orders", "--partitions", 2)
+
+    assert "Group running may skip" in done.err
+    assert "runs kbroker before 0.25" in done.err
+    assert "elsewhere" not in done.err
