@@ -1,7 +1,7 @@
 """Decodes fetched batches and checks their CRCs. Corruption raises a ClientError that includes the offset.
 
-The batches may come from any producer, so a header name that is not UTF-8 gets replacement characters, as in the Java
-consumer. `protocol.records` implements the binary format.
+The batches may come from any producer, so a header name that is not UTF-8 is read as a `BinaryName`, which keeps its
+bytes. `protocol.records` implements the binary format.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ def body_of(records: Sequence[Record], lines: Sequence[int]) -> Body:
 
 def halves(body: Body) -> tuple[Body, Body]:
     """Split the encoded records of one batch into two halves."""
-    records = list(decode_records(RecordBatch(memoryview(body.sealed()))))
+    records = list(decode_records(RecordBatch(memoryview(body.sealed())), name_errors="replace"))
     middle = body.records // 2
     return body_of(records[:middle], body.lines[:middle]), body_of(records[middle:], body.lines[middle:])
 

@@ -6,7 +6,7 @@ from base64 import b64encode
 from typing import Any
 
 from kbroker.client.admin import Place
-from kbroker.protocol.record import Record
+from kbroker.protocol.record import BinaryName, Record, name_bytes
 
 
 def document(place: Place, record: Record) -> dict[str, Any]:
@@ -28,10 +28,20 @@ def document(place: Place, record: Record) -> dict[str, Any]:
 
 
 def _headers(record: Record) -> dict[str, Any]:
+    for name, _ in record.headers:
+        if type(name) is BinaryName:
+            return {
+                "binary_headers": [
+                    (_base64(name_bytes(each)), _base64(value)) for each, value in record.headers
+                ]
+            }
     try:
         named = [(name, None if value is None else value.decode()) for name, value in record.headers]
     except UnicodeDecodeError:
-        raw = [(name, None if value is None else b64encode(value).decode()) for name, value in record.headers]
-        return {"headers_base64": raw}
+        return {"headers_base64": [(name, _base64(value)) for name, value in record.headers]}
     as_dict = dict(named)
     return {"headers": as_dict if len(as_dict) == len(named) else named}
+
+
+def _base64(data: bytes | None) -> str | None:
+    return None if data is None else b64encode(data).decode()

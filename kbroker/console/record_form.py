@@ -14,7 +14,7 @@ from kbroker.client.decoding.frames import FRAME_BYTES, in_header
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
-from kbroker.protocol.record import Record
+from kbroker.protocol.record import Record, name_bytes
 
 # URL encoding can triple a record's size, and the form is limited to 4 MiB.
 EDITED_BYTES_MAX = 1 << 20
@@ -175,7 +175,7 @@ def _is_editable(data: bytes) -> bool:
 
 def _is_a_line(header: Header) -> bool:
     name, data = header
-    line = name.encode() + (data or b"")
+    line = name_bytes(name) + b"=" + (data or b"")
     return (
         data is not None
         and name == name.strip()

@@ -25,6 +25,7 @@ from kbroker.model import DECOMPRESSED_MAX_OPTION
 from kbroker.protocol import compression
 from kbroker.protocol.crc import crc32c
 from kbroker.protocol.record import Record as Record
+from kbroker.protocol.record import binary_name, name_bytes
 
 # base offset i64, batch length i32, partition leader epoch i32, magic i8, CRC u32, attributes i16, last offset delta
 # i32, base timestamp i64, max timestamp i64, producer id i64, producer epoch i16, base sequence i32, record count i32
@@ -302,7 +303,8 @@ def decode_body(
     """Yield the records in a batch's decompressed `body`. Raises KafkaError if bytes are left after the last record.
 
     A malformed record raises DamagedRecord. If a `damaged` list is passed, the error is appended to it and the record is
-    skipped instead. `name_errors` is the `bytes.decode` error handler for header names that are not UTF-8.
+    skipped instead. `name_errors` is the `bytes.decode` error handler for header names that are not UTF-8, which
+    become a `BinaryName`.
     """
     base_offset, base_timestamp = batch.base_offset, batch.base_timestamp
     append_time = batch.max_timestamp if batch.is_log_append_time else None
@@ -351,7 +353,11 @@ def _headers(body: bytes, at: int, end: int, name_errors: str) -> tuple[tuple[st
         if name is None:
             raise ValueError("header without a key")
         value, at = _nullable(body, at, end, "header value")
-        headers.append((name.decode("utf-8", name_errors), value))
+        try:
+            text = name.decode()
+        except UnicodeDecodeError:
+            text = binary_name(name, name_errors)
+        headers.append((text, value))
     if at != end:
         raise ValueError(f"{end - at} unexpected bytes after its headers")
     return tuple(headers)
@@ -491,7 +497,7 @@ def encode_headers(headers: Headers) -> bytes:
     """Encode a record's last fields: the header count and the headers."""
     parts = [varint(len(headers))]
     for name, value in headers:
-        raw = name.encode()
+        raw = name.encode() if type(name) is str else name_bytes(name)  # avoids a call for ordinary names
         parts.append(varint(len(raw)) + raw)
         parts.append(NULL if value is None else varint(len(value)) + value)
     return b"".join(parts)

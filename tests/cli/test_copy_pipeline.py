@@ -14,6 +14,7 @@ import pytest
 from kbroker.client.decoding.names import FORMATS
 from kbroker.testing import SchemaRegistry
 from tests.support.fuzzing import SEED
+from tests.support.odd_batches import store_with_binary_header_name, stored_bytes
 
 pytestmark = pytest.mark.slow
 
@@ -263,3 +264,15 @@ def test_a_key_of_a_protobuf_wrapper_type_is_copied(cli, broker, registry, regis
 
     assert ['"k1"', '""', "7"] == [each["key"] for each in lines.lines]
     assert contents(broker, topic) == contents(broker, copy)
+
+
+@pytest.mark.parametrize(
+    "options", [(), ("--value-as", "auto"), ("--search", "caf"), ("--filter", "headers.source == 'web'")]
+)
+def test_a_header_name_that_is_not_utf8_keeps_its_bytes(cli, broker, topic, copy, options):
+    headers = store_with_binary_header_name(broker, topic)
+
+    lines = cli("consume", topic, "-e", "-o", "json", *options)
+    cli("produce", copy, "-i", "json", "--compression", "none", stdin=lines.out.encode())
+
+    assert 1 == stored_bytes(broker, copy).count(headers)

@@ -16,6 +16,7 @@ from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, set_acls
 from tests.support.console import commit
 from tests.support.failed_jobs import FailedJobs
+from tests.support.odd_batches import store_with_binary_header_name, stored_bytes
 from tests.support.peers import free_ports
 from tests.support.raw_share import configure
 from tests.support.waiting import LIMIT_S
@@ -537,3 +538,12 @@ def test_the_rights_of_the_manual_suffice_and_each_missing_one_is_named(cli, mon
         assert "need DESCRIBE_CONFIGS" in cli(*preview, code=1).err
         set_acls(queue.producer, *(acl for acl, _ in rights), allow("DESCRIBE_CONFIGS", "GROUP", "jobs"))
         assert [["jobs", "sent-before", "2", "-"]] == cli(*preview).rows
+
+
+def test_a_header_name_that_is_not_utf8_keeps_its_bytes(broker, queue, resend):
+    headers = store_with_binary_header_name(broker, queue.name)
+    queue.reject(1)
+
+    assert {"original": 1} == resend(queue, "--execute")
+
+    assert 2 == stored_bytes(broker, queue.name).count(headers)

@@ -20,7 +20,7 @@ from tests.support.console import (
     run_command_of,
 )
 from tests.support.mirrors import begin, transactional
-from tests.support.odd_batches import store_unchecked
+from tests.support.odd_batches import store_unchecked, store_with_binary_header_name, stored_bytes
 from tests.support.serialized import JAVA
 
 NEW_YEAR_MS = 1_577_836_800_000
@@ -201,6 +201,21 @@ def test_an_edited_record_keeps_its_frame_and_the_bytes_of_what_was_not_changed(
     assert [(b"", value, headers), (b"", value, (("source", b"console"),))] == parts_of(
         broker.records(topic)[1:]
     )
+
+
+def test_a_header_name_that_is_not_utf8_keeps_its_bytes_when_sent_or_edited(broker, visitor, topic):
+    headers = store_with_binary_header_name(broker, topic)
+    target = broker.create_topic(f"{topic}-target")
+    path = f"/topics/{topic}/records/0/0/edit"
+    form = {"topic": target, "key": "k", "key_as": "text", "value_as": "text", "value": "edited", "keep": 1}
+
+    assert "cannot be edited as text: caf\ufffd, \ufffd" in visitor.get(path).text
+    visitor.post(f"/topics/{topic}/send", **hidden_fields(visitor.get(f"/topics/{topic}/send")), topic=target)
+    visitor.submit(path, **form, headers="source=web")
+    visitor.submit(path, **form, headers="source=console")
+
+    stored = stored_bytes(broker, target)
+    assert [2, 3, 3] == [stored.count(each) for each in (headers, b"\x08caf\xc3\2\xa9", b"\2\xff\2v")]
 
 
 def test_a_record_that_is_too_large_for_the_form_is_not_edited(visitor, topic, send):

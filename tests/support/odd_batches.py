@@ -12,6 +12,7 @@ from struct import pack
 import cramjam
 
 from kbroker.protocol.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, compress
+from kbroker.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from kbroker.protocol.records import seal_batch, varint
 from kbroker.protocol.usual_frames import XERIAL_HEADER, XERIAL_MAGIC
 from tests.support.batches import HOUR, NOW, with_fields
@@ -27,6 +28,25 @@ def store_unchecked(broker, topic: str, batch: bytes) -> None:
     with RawClient(address_of(broker.bootstrap_servers)) as client:
         response = client.ask(produce_request(topic, with_fields(batch, max_timestamp=recent_ms)), 9)
     assert 0 == response.responses[0].partition_responses[0].error_code
+
+
+def store_with_binary_header_name(broker, topic: str) -> bytes:
+    """Store a record with two header names that are not UTF-8 in partition 0. Return its encoded headers."""
+    pairs = [(b"caf\xc3", b"\xa9"), (b"source", b"web"), (b"\xff", b"v")]
+    headers = varint(len(pairs)) + b"".join(sized(name) + sized(value) for name, value in pairs)
+    batch = sealed(raw_record(headers=headers), 1, timestamp=int(time.time() * 1000))
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        response = client.ask(produce_request(topic, batch), 9)
+    assert 0 == response.responses[0].partition_responses[0].error_code
+    return headers
+
+
+def stored_bytes(broker, topic: str) -> bytes:
+    """Return the batches of partition 0, as a consumer receives them."""
+    wanted = FetchTopic(topic=topic, partitions=[FetchPartition(partition=0, partition_max_bytes=1 << 20)])
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        response = client.ask(FetchRequest(topics=[wanted]), 12)
+    return bytes(response.responses[0].partitions[0].records)
 
 
 def sized(content: bytes) -> bytes:

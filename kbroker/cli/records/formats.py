@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable
 
 from kbroker.client.admin import Place
-from kbroker.protocol.record import Record
+from kbroker.protocol.record import Record, name_bytes
 
 Part = Callable[[Place, Record], bytes]
 
@@ -16,7 +16,7 @@ DATA: dict[str, Part] = {
     "s": lambda _, record: record.value or b"",
     "k": lambda _, record: record.key or b"",
     "h": lambda _, record: b",".join(
-        name.encode() + b"=" + (b"NULL" if value is None else value) for name, value in record.headers
+        name_bytes(name) + b"=" + (b"NULL" if value is None else value) for name, value in record.headers
     ),
 }
 OTHERS: dict[str, Part] = {

@@ -24,6 +24,7 @@ from kbroker.client.decoding.decoded import SCHEMA_STEP
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Producer
+from kbroker.protocol.record import binary_name
 from kbroker.protocol.records import Headers, Record
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
     key_base64: str | None = None
     headers: Texts = msgspec.field(default_factory=dict)
     headers_base64: Texts = msgspec.field(default_factory=dict)
+    binary_headers: tuple[tuple[str, str | None], ...] = ()  # both the names and the values are in base64
     partition: int | None = None
     # As in Kafka, -1 means that the record has no timestamp.
     timestamp: Annotated[int, msgspec.Meta(ge=-1, le=(1 << 63) - 1)] | None = None
@@ -139,6 +141,8 @@ class JsonSource:
             return kcat_lines.read(text), _UNDECODED
         headers = [(name, None if each is None else each.encode()) for name, each in pairs(line.headers)]
         headers += [(name, decoded(each)) for name, each in pairs(line.headers_base64)]
+        for name, each in line.binary_headers:
+            headers.append((binary_name(b64decode(name, validate=True)), decoded(each)))
         key, value = (
             bytes_of(line.key, line.key_base64, "key"),
             bytes_of(line.value, line.value_base64, "value"),
