@@ -24,6 +24,7 @@ from kbroker.storage.files.text_files import EPOCHS_FILE, METADATA_FILE, read_pa
 from kbroker.storage.identity import META_FILE
 from kbroker.storage.log_folder import name_beside
 from kbroker.storage.recovery.last_run import NAMED_MAX
+from kbroker.storage.rename_retries import RenameRetries
 
 if TYPE_CHECKING:
     from kbroker.seams import Timer
@@ -63,6 +64,7 @@ class PartitionFolders:
         # Partitions whose folders have no topic id, as can happen after a power cut.
         self._nameless: list[TopicPartition] = []
         self._doomed: set[TopicPartition] = set()  # deleted partitions whose folders could not be renamed
+        self._retries = RenameRetries(context.clock, context.health)
 
         # On a case-insensitive file system, the partition that owns each lower-case folder name.
         self._holders: dict[str, TopicPartition] = {}
@@ -209,10 +211,13 @@ class PartitionFolders:
         found_id = self._found.pop(tp, None)
         if found_id is None:
             if not self._disk.exists(f"{self._path}/{tp}"):
+                self._end_deletion(tp)
                 return False
             found_id = read_partition_metadata(self._disk, f"{self._path}/{tp}")
         if found_id != topic_id:
             self._clear(tp, found_id)
+        # The name now belongs to the new log, even if that is a returning replica with the same topic id.
+        self._end_deletion(tp)
         return found_id == topic_id
 
     def _holder(self, tp: TopicPartition) -> TopicPartition:
@@ -270,24 +275,31 @@ class PartitionFolders:
     def drop_replaced(self, key: Key, *, keep: bool) -> None:
         """Remove the `-damaged` folders of a partition; with `keep`, rename them to `-stray`."""
         for old in self.replaced.pop(key, ()):
-            name = old.removesuffix("-damaged") + ("-stray" if keep else "-delete")
             try:
-                self._move(f"{self._path}/{old}", f"{self._path}/{name}")
-                # Sync the rename before removing any files. Otherwise a crash could leave a `-damaged` folder without
-                # its metadata file, and startup could not identify its topic.
-                self._disk.sync_dir(self._path)
+                self._drop_replaced(old, keep)
             except OSError as error:
-                self._context.health.check_sync(error)
-                logger.warning("not removed; the next start tries again", what=old, error=str(error))
-                continue
-            if keep:
-                logger.warning(
-                    "folder put aside",
-                    why="the folder may contain records that are not in any verified copy",
-                    folder=name,
-                )
-            else:
-                self._remove(name, None)
+                logger.warning("not removed yet", what=old, error=str(error))
+                self._retries.add(old, partial(self._drop_replaced, old, keep), error)
+
+    def _drop_replaced(self, old: str, keep: bool) -> None:
+        name = old.removesuffix("-damaged") + ("-stray" if keep else "-delete")
+        try:
+            if self._disk.exists(f"{self._path}/{old}"):  # an earlier attempt may have renamed it
+                self._move(f"{self._path}/{old}", f"{self._path}/{name}")
+            # Sync the rename before removing any files. Otherwise a crash could leave a `-damaged` folder without its
+            # metadata file, and startup could not identify its topic.
+            self._disk.sync_dir(self._path)
+        except OSError as error:
+            self._context.health.check_sync(error)
+            raise
+        if keep:
+            logger.warning(
+                "folder put aside",
+                why="the folder may contain records that are not in any verified copy",
+                folder=name,
+            )
+        else:
+            self._remove(name, None)
 
     def _rename(self, tp: TopicPartition, kind: str) -> str:
         self._found.pop(tp, None)
@@ -331,6 +343,7 @@ class PartitionFolders:
         for log in filter(None, self._to_delete.values()):
             log.release()
         self._to_delete.clear()
+        self._retries.release()
 
     def _schedule_deletions(self) -> None:
         if self._to_delete and self._delete_timer is None:
@@ -349,13 +362,14 @@ class PartitionFolders:
         if tp in self._to_delete:
             try:
                 self.delete(tp, self._to_delete.pop(tp))
-            except OSError as error:  # retried at the next startup, or when a new topic claims the name
+            except OSError as error:  # `delete` has scheduled a retry
                 logger.error("folder of a deleted topic not removed", partition=str(tp), error=str(error))
 
     def delete(self, tp: TopicPartition, log: PartitionLog | None) -> None:
         """Delete a partition by renaming its folder to `-delete`, and schedule the removal of the folder.
 
-        If `log` is given, the removal waits for `file.delete.delay.ms`.
+        If `log` is given, the removal waits for `file.delete.delay.ms`. If the rename fails, raises OSError, and
+        retries until the rename succeeds or a new log claims the name.
         """
         self._finish_deletion(tp)
         if log is not None:
@@ -365,10 +379,24 @@ class PartitionFolders:
         self._context.health.forget(tp)
         if self._holder(tp) != tp:
             return
+        try:
+            self._vacate(tp, log)
+        except OSError as error:
+            # The retry keeps the log, because the journal and unfinished flushes must learn the new paths of its files.
+            self._retries.add(str(tp), partial(self._vacate, tp, log), error)
+            raise
+
+    def _vacate(self, tp: TopicPartition, log: PartitionLog | None) -> None:
         if self._disk.exists(f"{self._path}/{tp}"):
             self._doomed.add(tp)
             self._delete_folder(tp, log)
+        self._end_deletion(tp)
         self._holders.pop(str(tp).lower(), None)
+
+    def _end_deletion(self, tp: TopicPartition) -> None:
+        """Ensure that no retry of an earlier deletion renames the folder with this partition's name."""
+        self._doomed.discard(tp)
+        self._retries.cancel(str(tp))
 
     def _unmark(self, topic_id: UUID, index: int) -> None:
         if self._context.markers is not None:
@@ -379,11 +407,11 @@ class PartitionFolders:
             name = self._rename(tp, "-delete")
         except OSError:
             if log is not None:
-                # Release the log now. If the rename is retried later, the log keeps its old paths, and could write into
-                # the files of a new log with the same name (rule J16).
+                # Release the log now. If a new log claims the name, this log keeps its old paths, and could write into
+                # the new log's files (rule J16).
                 log.release()
             raise
-        self._doomed.discard(tp)
+        self._end_deletion(tp)
         if log is None:
             return self._remove(name, 0)
         log.moved(f"{self._path}/{name}")

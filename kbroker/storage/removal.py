@@ -154,9 +154,8 @@ class Removals:
     def _retry(self, removal: _Removal, error: BaseException) -> None:
         if not removal.failures:
             logger.warning("not removed yet", what=removal.what, error=str(error))
-        delay_ms = RETRY_MS
+        delay_ms = retry_delay_ms(error, removal.failures)
         if not passes(error):
-            delay_ms = min(RETRY_MS << min(removal.failures, 8), RETRY_MS_MAX)
             # Retention by disk usage must not expect this space to be freed soon.
             self._stop_counting(removal)
         removal.failures += 1
@@ -165,6 +164,11 @@ class Removals:
     def _stop_counting(self, removal: _Removal) -> None:
         self.waiting_bytes -= removal.segment_bytes
         removal.segment_bytes = 0
+
+
+def retry_delay_ms(error: BaseException, failures: int) -> int:
+    """Return the time to wait after `error`, if `failures` earlier attempts have failed too."""
+    return RETRY_MS if passes(error) else min(RETRY_MS << min(failures, 8), RETRY_MS_MAX)
 
 
 def _close(segments: Sequence[Segment]) -> None:

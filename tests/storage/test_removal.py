@@ -1,6 +1,7 @@
 """A failed removal is retried until it succeeds, and counts as a failing job meanwhile."""
 
 import errno
+from uuid import UUID
 
 import pytest
 
@@ -84,3 +85,72 @@ def test_the_space_of_a_segment_is_expected_back_only_after_a_temporary_error(br
 
     assert 0 == removals.waiting_bytes
     assert [] == [name for name in broker.disk.list("/data/orders-0") if name.endswith(".deleted")]
+
+
+def refuse_renames(broker):
+    broker.disk.fail = lambda what, path: errno.EPERM if what == "rename" and "-delete" in path else None
+
+
+def delete_in_vain(broker):
+    """Delete the partition while its folder cannot be renamed, and while the journal has entries for it."""
+    log = broker.directory.logs[TP]
+    log.config = config(file_delete_delay_ms=0)
+    for _ in range(3):
+        log.append(batch(b"in the journal"), 0)
+        broker.settle()
+    assert broker.directory.journal.first_offset(TOPIC_ID, 0) is not None
+    refuse_renames(broker)
+    with pytest.raises(OSError, match="rename"):
+        broker.directory.delete(TP)
+    wait(broker, 3)
+    assert (True, ["orders-0"]) == (is_failing(broker), folders(broker))
+    broker.disk.fail = None
+
+
+@pytest.mark.parametrize("cure", ["the cause ends", "removed by hand"])
+def test_a_folder_that_cannot_be_renamed_is_reported_until_it_is_removed(broker, cure):
+    delete_in_vain(broker)
+
+    if cure == "removed by hand":
+        remove_tree(broker.disk, "/data/orders-0")
+    wait(broker, 2)
+    broker.directory.checkpoint()
+    broker.settle()
+
+    assert (False, [], None) == (is_failing(broker), folders(broker), broker.directory.health.failed)
+    assert broker.directory.journal.first_offset(TOPIC_ID, 0) is None
+
+
+@pytest.mark.parametrize("topic_id", [TOPIC_ID, UUID(int=77)], ids=["returning replica", "new topic"])
+@pytest.mark.parametrize("is_removed_by_hand", [False, True])
+def test_a_retried_rename_spares_the_next_log_of_that_name(broker, topic_id, is_removed_by_hand):
+    delete_in_vain(broker)
+    if is_removed_by_hand:
+        remove_tree(broker.disk, "/data/orders-0")
+
+    broker.directory.log(TP, topic_id, config()).append(batch(b"new"), 0)
+    wait(broker, 3)
+
+    assert (False, ["orders-0"]) == (is_failing(broker), folders(broker))
+
+
+def test_a_released_directory_retries_no_rename(broker):
+    delete_in_vain(broker)
+
+    broker.directory.abandon()
+    wait(broker, 2)
+
+    assert ["orders-0"] == folders(broker)
+
+
+def test_the_rename_of_a_repaired_replicas_old_folder_is_retried(broker):
+    broker.directory.replace(TP)
+    refuse_renames(broker)
+    broker.directory.folders.drop_replaced((TOPIC_ID, 0), keep=False)
+    wait(broker, 3)
+    assert is_failing(broker)
+
+    broker.disk.fail = None
+    wait(broker, 2)
+
+    assert (False, []) == (is_failing(broker), folders(broker))
