@@ -218,6 +218,10 @@ class KafkaError(Exception):
         return f"{self.code.name}: {self.message}" if self.message else self.code.name
 
 
+class LogDamaged(KafkaError):
+    """A read has met damage in a log. Unlike after other storage errors, an immediate retry would fail again."""
+
+
 class NotLoaded(Exception):
     """A read needs tiered data that has not been loaded from the bucket yet.
 

@@ -40,7 +40,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.cooperative import Work
-from kbroker.errors import ErrorCode, KafkaError, NotLoaded
+from kbroker.errors import ErrorCode, KafkaError, LogDamaged, NotLoaded
 from kbroker.protocol.messages.fetch import AbortedTransaction, EpochEndOffset
 from kbroker.replication.partition import Partition, Watcher
 from kbroker.replication.replicas import Replicas
@@ -109,6 +109,7 @@ class SessionPartition(Watcher):
         "is_full",
         "last_fetched_epoch",
         "max_bytes",
+        "met_damage",
         "not_loaded",
         "offset",
         "partition",
@@ -140,6 +141,7 @@ class SessionPartition(Watcher):
         self.is_full = False  # whether the last read hit a limit, so waiting would add no records
         self.sifted_headers = 0  # the batch headers that the last read scanned in a compacted log
         self.not_loaded: NotLoaded | None = None  # why the last read got nothing from tiered storage
+        self.met_damage = False  # whether the last read that failed had met a damaged batch
 
     def update(self, asked: AnyPartition) -> None:
         """Copy the fetch offset, the size limit and the epochs from a request."""
@@ -255,6 +257,7 @@ class SessionPartition(Watcher):
                     NO_ABORTED if region is None else _aborted_in(partition, self.offset, region, wait=wait)
                 )
         except KafkaError as error:
+            self.met_damage = isinstance(error, LogDamaged)
             return self.refusal(error.code)
         except NotLoaded as missing:  # the records are not yet loaded from the bucket (rule T15)
             self.not_loaded = missing.with_traceback(None)
@@ -352,8 +355,8 @@ class ReadResult:
         self.size = 0
         # The number of aborted transactions in `answers`.
         self.aborted = 0
-        # Whether a partition has an error, a diverging epoch or a preferred replica. If so, the response is sent
-        # immediately.
+        # Whether a partition has an error other than damage, a diverging epoch or a preferred replica. If so, the
+        # response is sent immediately.
         self.failed = False
         # Whether a partition can add no more records to this response. If so, the response is sent immediately.
         self.is_full = False
@@ -519,7 +522,9 @@ class FetchSession:
                     ready[entry] = None
                 found.answers.append((entry, data))
             elif data.is_refusal():
-                found.failed = True
+                # Damage does not end the wait, because clients would retry at once.
+                if not (entry.met_damage and data.error_code == ErrorCode.KAFKA_STORAGE_ERROR):
+                    found.failed = True
                 found.answers.append((entry, data))
             else:
                 end = data.last_stable_offset if self.decided_only else data.high_watermark

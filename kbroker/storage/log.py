@@ -40,7 +40,7 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from kbroker.cooperative import Steps, Work
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode, KafkaError, LogDamaged
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
 from kbroker.storage import log_saving, retention, truncation
@@ -843,7 +843,7 @@ class PartitionLog(WrittenLog):
     def damaged(self, error: scan.Damaged) -> KafkaError:
         """Report damage in the middle of the log, and return the error for the client. The damaged data is kept."""
         self._folder.report_damage(error.position, error.why)
-        return KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is damaged: {error.why}")
+        return LogDamaged(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.tp} is damaged: {error.why}")
 
     @property
     def damage_reports(self) -> int:

@@ -57,6 +57,23 @@ def test_a_fetch_gets_the_batches_around_the_damaged_one(broker, topic, isolatio
         assert [(0, [0]), (ErrorCode.KAFKA_STORAGE_ERROR, []), (0, [2])] == list(map(fetched, range(3)))
 
 
+def test_a_fetch_at_the_damaged_batch_waits_for_the_records_of_other_partitions(broker):
+    other = broker.create_topic("beside-fetch")
+    request = fetch_request("orders", 1, max_wait_ms=60_000)
+    request.topics += fetch_request(other).topics
+
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        client.send(request, 12)
+        broker.produce(other, b"later")
+        parts = [each.partitions[0] for each in client.receive().responses]
+        [expired] = client.ask(fetch_request("orders", 1, max_wait_ms=10), 12).responses[0].partitions
+
+    assert [(ErrorCode.KAFKA_STORAGE_ERROR, False), (0, True)] == [
+        (each.error_code, bool(each.records)) for each in parts
+    ]
+    assert ErrorCode.KAFKA_STORAGE_ERROR == expired.error_code
+
+
 def test_a_share_group_stops_at_the_damaged_batch_until_it_is_reset(broker):
     with RawClient(address_of(broker.bootstrap_servers)) as client:
         topic_id = (
@@ -67,9 +84,13 @@ def test_a_share_group_stops_at_the_damaged_batch_until_it_is_reset(broker):
         worker = queue.worker()
         assert [(0, 0, 1)] == worker.take()
 
-        worker.send_fetch()
+        # The first request is still waiting when the second one takes over the session.
+        worker.send_fetch(max_wait_ms=60_000)
+        worker.send_fetch(max_wait_ms=10)
+        assert [] == worker.client.receive().responses
         [part] = worker.client.receive().responses[0].partitions
         assert (ErrorCode.KAFKA_STORAGE_ERROR, []) == (part.error_code, part.acquired_records)
+        assert "docs/bad-disk.md#if-the-partition-has-one-replica" in part.error_message
 
         worker.leave()
         run(broker, "group", "reset-offsets", "orders", "--topic", "orders:0", "--to", "2", "--execute")

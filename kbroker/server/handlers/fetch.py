@@ -20,6 +20,8 @@ Three cases differ:
 - When over 1,000 partitions of a session move at once, a request that began with few is answered without records,
   because it cannot pause while it reads. The client's next request can pause, and reads them.
 
+A damaged batch does not end the wait, because clients retry at once. Its error is sent whenever the response is due.
+
 A tiered partition returns no records while a block of its records is loading from the bucket, and moves when the block
 arrives. A lost block is reported only after the wait has expired, because clients retry at once. A request that has no
 other records waits at least half a second for such a block.

@@ -6,7 +6,7 @@ from functools import partial
 from itertools import islice
 
 from kbroker.cooperative import Work
-from kbroker.errors import ErrorCode, KafkaError, NotLoaded
+from kbroker.errors import ErrorCode, KafkaError, LogDamaged, NotLoaded
 from kbroker.net.responses import Slot
 from kbroker.observe import logs
 from kbroker.protocol.messages.share_fetch import (
@@ -37,6 +37,10 @@ BATCH_OPTIMIZED, RECORD_LIMIT = range(2)
 # The most partitions that one call of `_ShareFetch.look` reads. The call takes a few milliseconds if all their logs have to
 # be opened. The next call reads the remaining partitions.
 PARTITIONS_PER_LOOK = 200
+DAMAGE_MESSAGE = (
+    "The partition's next batch is damaged. If no replica is intact, `kbroker consume` prints the command that moves the "
+    "group past the damage. See docs/bad-disk.md#if-the-partition-has-one-replica"
+)
 
 
 def handle_share_fetch(
@@ -153,7 +157,7 @@ class _ShareFetch:
         "_max_records",
         "_meter",
         "_min_bytes",
-        "_not_loaded",
+        "_unavailable",
         "_services",
         "_session",
         "_step",
@@ -184,8 +188,8 @@ class _ShareFetch:
         self._is_throttled = False
         # Measures loads from the bucket for the quota. Created when a read first reaches tiered records.
         self._meter: RequestMeter | None = None
-        # The ready partitions whose tiered records were found not to be loaded since the last call of `ready`.
-        self._not_loaded: set[FollowedPartition] | None = None
+        # The ready partitions whose records were found to be damaged or not loaded since the last call of `ready`.
+        self._unavailable: set[FollowedPartition] | None = None
         # The number of unfinished parts of the response. The first two are the acknowledgements and the read. `_end_read`
         # adds one for each share state write that it waits for.
         self._left = 2
@@ -219,7 +223,7 @@ class _ShareFetch:
 
     def ready(self) -> None:
         """Schedule another read, because a partition may have records."""
-        self._not_loaded = None
+        self._unavailable = None
         self._step.ready()
 
     def look(self) -> None:
@@ -244,7 +248,7 @@ class _ShareFetch:
             step.wait_at_most(session.owing_wait_ms)
         else:
             step.wait_for_records()
-        if has_more and (self._not_loaded is None or len(self._not_loaded) < len(session.ready)):
+        if has_more and (self._unavailable is None or len(self._unavailable) < len(session.ready)):
             self._services.clock.call_at(self._services.clock.monotonic(), step.ready)
 
     def _owes_acknowledgements(self, entries: list[FollowedPartition]) -> bool:
@@ -283,6 +287,8 @@ class _ShareFetch:
                 self._wait_for_load(entry, missing)
             except NotCached as headers:
                 not_cached.append(headers.with_traceback(None))
+            except LogDamaged:
+                self._wait_at_damage(entry)
             except KafkaError as error:
                 self._refuse(entry.key, error.code)
         return False
@@ -318,6 +324,8 @@ class _ShareFetch:
                 self._wait_for_load(entry, missing)
             except NotCached as headers:
                 not_cached.append(headers.with_traceback(None))
+            except LogDamaged:
+                self._wait_at_damage(entry)
             except KafkaError as error:
                 self._refuse(entry.key, error.code)
             else:
@@ -337,9 +345,7 @@ class _ShareFetch:
 
         If the bucket has lost the records, report KAFKA_STORAGE_ERROR, but only once the request's wait has expired.
         """
-        if self._not_loaded is None:
-            self._not_loaded = set()
-        self._not_loaded.add(entry)
+        self._note_unavailable(entry)
         if missing.is_throttled:
             self._is_throttled = True
         elif not missing.failure:
@@ -348,6 +354,20 @@ class _ShareFetch:
             self._refuse(entry.key, ErrorCode.KAFKA_STORAGE_ERROR)
         elif entry.share is not None:
             entry.share.watch(entry)
+
+    def _wait_at_damage(self, entry: FollowedPartition) -> None:
+        """Report a damaged batch, but only once the request's wait has expired, because clients retry at once."""
+        self._note_unavailable(entry)
+        if self._step.is_over:
+            self._refuse(entry.key, ErrorCode.KAFKA_STORAGE_ERROR)
+            self._answer_for(entry.key).error_message = DAMAGE_MESSAGE
+        elif entry.share is not None:
+            entry.share.watch(entry)
+
+    def _note_unavailable(self, entry: FollowedPartition) -> None:
+        if self._unavailable is None:
+            self._unavailable = set()
+        self._unavailable.add(entry)
 
     def load_meter(self) -> RequestMeter:
         """Return the meter that charges this request's loads from the bucket to the client's quota."""

@@ -33,6 +33,9 @@ logger = logs.get_logger("storage")
 # amount takes a millisecond or two. The next fetch continues from there.
 BYTES_MAX = 1 << 20
 BATCHES_MAX = 1000
+# The size of the file reads at a batch that was refused before. It is small, because a waiting Fetch checks the batch again
+# after each append to its partition.
+RECHECK_BYTES = 16 << 10
 # The maximum number of refused batches to log for one log. Further batches are refused without a log line.
 LOGGED_MAX = 100
 
@@ -105,16 +108,12 @@ def keep_intact(
     Raises Damaged if its first batch is damaged, and OSError if it cannot be read. Without `wait`, raises NotCached
     instead of reading from the disk.
     """
-    segments = log.segments
-    number = max(bisect_right(segments, offset, key=lambda segment: segment.base) - 1, 0)
-    while segments[number].file is not region.file:
-        number += 1
-    end = segments[number + 1].base if number + 1 < len(segments) else log.readable
-    source = _Source(segments[number], end, wait)
+    source = _source_of(log, offset, region, wait)
+    place = (source.segment.base, region.at)
     try:
-        size = _size_in_place(source, _with_valid_crc(region, wait), offset, gaps=log.may_have_gaps)
+        batches = _with_valid_crc(region, RECHECK_BYTES if place in logged else BYTES_MAX, wait)
+        size = _size_in_place(source, batches, offset, gaps=log.may_have_gaps)
     except scan.Damaged as damage:
-        place = (source.segment.base, region.at)
         if place not in logged and len(logged) < LOGGED_MAX:
             logger.error(
                 "damaged batch not sent",
@@ -129,13 +128,23 @@ def keep_intact(
         region.shorten_to(size)
 
 
-def _with_valid_crc(region: Region, wait: bool) -> list[scan.Checked]:
+def _source_of(log: CheckedLog, offset: int, region: Region | None, wait: bool) -> _Source:
+    """Return the segment of a region that was read from `offset`, or without a region the segment of `offset`."""
+    segments = log.segments
+    number = max(bisect_right(segments, offset, key=lambda segment: segment.base) - 1, 0)
+    while region is not None and segments[number].file is not region.file:
+        number += 1
+    end = segments[number + 1].base if number + 1 < len(segments) else log.readable
+    return _Source(segments[number], end, wait)
+
+
+def _with_valid_crc(region: Region, read_bytes: int, wait: bool) -> list[scan.Checked]:
     """Return the region's first batches, up to a limit, a damaged batch or an uncached one. Raises if there are none."""
     batches: list[scan.Checked] = []
     read = partial(_read, region, wait)
     try:
         for batch in scan.check_by(
-            read, region.at, region.at + region.size, BYTES_MAX, region.at + BYTES_MAX
+            read, region.at, region.at + region.size, read_bytes, region.at + BYTES_MAX
         ):
             batches.append(batch)
             if len(batches) == BATCHES_MAX or batch[0] + batch[1] >= region.at + BYTES_MAX:
