@@ -23,6 +23,7 @@ from kbroker.client.admin import LATEST, Place, known_offsets
 from kbroker.client.batches import Damaged, body_of, records_and_damage
 from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import Chunk, Consumer, Gap, name_of, unreadable_text
+from kbroker.client.damage import Withheld
 from kbroker.client.errors import ClientError
 from kbroker.client.isolation import LEVELS, READ_COMMITTED
 from kbroker.client.membership import Member, Rebalance
@@ -132,9 +133,11 @@ class Reader:
         open_places = {place for place in starts if ends is None or starts[place] < ends[place]}
         self.written.update(starts)
 
-        def fail_unless_past_end(place: Place, offset: int) -> None:
+        def fail_unless_past_end(place: Place, offset: int, damage: Withheld | None) -> None:
             if ends is None or offset < ends[place]:
-                raise ClientError(unreadable_text(place, offset))
+                raise ClientError(
+                    unreadable_text(place, offset) if damage is None else self._damage_text(place, damage)
+                )
 
         consumer = Consumer(
             self.cluster,
@@ -215,24 +218,29 @@ class Reader:
             self.records += len(some)
             self.written[chunk.place] = some[-1].offset + 1
         if damage is not None and self.left != 0:
-            (topic, partition), after = chunk.place, damage.offsets.stop
-            resuming = self.cluster.commands.line(
-                "consume",
-                topic,
-                options=["-p", str(partition), "--from", str(after), *self._isolation_option],
-            )
-            raise ClientError(
-                f"{name_of(chunk.place)}: {damage}. To continue after the damage, run `{resuming}`. "
-                + _advice_for_groups(self.cluster, f"{topic}:{partition}", batch, after)
-            )
+            raise ClientError(self._damage_text(chunk.place, damage, batch))
+
+    def _damage_text(self, place: Place, damage: Damaged, batch: RecordBatch | None = None) -> str:
+        """Return the message for damage, with the commands that skip it. `batch` is None if the broker withholds it."""
+        (topic, partition), after = place, damage.offsets.stop
+        resuming = self.cluster.commands.line(
+            "consume", topic, options=["-p", str(partition), "--from", str(after), *self._isolation_option]
+        )
+        advice = (
+            "Do not move a group past the damage, because the bucket may have an intact copy. "
+            "See docs/bad-disk.md#a-log-is-damaged"
+            if isinstance(damage, Withheld) and damage.is_tiered
+            else _advice_for_groups(self.cluster, f"{topic}:{partition}", batch, after)
+        )
+        return f"{name_of(place)}: {damage}. To continue after the damage, run `{resuming}`. {advice}"
 
 
-def _advice_for_groups(cluster: Cluster, partition: str, batch: RecordBatch, after: int) -> str:
+def _advice_for_groups(cluster: Cluster, partition: str, batch: RecordBatch | None, after: int) -> str:
     """Return advice on how to move a group past damaged records. `after` is the first offset after them."""
     options = ["--topic", partition, "--to", str(after), "--execute"]
     resetting = cluster.commands.line("group reset-offsets", "GROUP", options=options)
     advice = f"To move a group past the damage, run `{resetting}`."
-    if after >= batch.next_offset:
+    if batch is None or after >= batch.next_offset:
         return advice
     # Count the records instead of subtracting offsets, because compaction leaves gaps.
     skipped = sum(each.offset >= after for each in records_and_damage(batch, body_of(batch))[0])

@@ -41,7 +41,7 @@ Cursor = dict[int, int]
 
 
 class BatchHeader(NamedTuple):
-    """The header fields of a record batch."""
+    """The header fields of a record batch. Of batches that the broker withholds, only the offsets are known."""
 
     base_offset: int
     last_offset: int
@@ -53,6 +53,11 @@ class BatchHeader(NamedTuple):
     producer_epoch: int
     base_sequence: int
     transactional: bool
+
+    @property
+    def is_withheld(self) -> bool:
+        """Whether the header stands for damaged batches that the broker does not send."""
+        return not self.size_bytes
 
 
 class Entry(NamedTuple):
@@ -197,7 +202,8 @@ class Browser:
     def _rank(self, lane: _Lane) -> tuple[float, int]:
         """Return a partition's sort key for the merge: the timestamp of its next entry, or else the last timestamp read."""
         time_ms = lane.waiting[0].record.timestamp if lane.waiting else lane.time_ms
-        if time_ms is None:
+        # Withheld batches have no timestamp, so their entry directly follows the partition's previous entry.
+        if time_ms is None or (lane.waiting and lane.waiting[0].batch.is_withheld):
             return -math.inf, lane.partition
         return -time_ms if self._backwards else time_ms, lane.partition
 
@@ -222,7 +228,10 @@ class Browser:
                         size += entry.key_bytes + entry.value_bytes
                     is_full = len(lane.waiting) == count or size >= PAGE_BYTES_MAX // READS_MAX
                     if is_full or time.monotonic() >= overdue:
-                        lane.at, lane.time_ms = self._after(record), record.timestamp
+                        if stretch.damage is None:
+                            lane.at, lane.time_ms = self._after(record), record.timestamp
+                        else:
+                            lane.at = stretch.offsets.start if self._backwards else stretch.offsets.stop
                         return
                 lane.at = stretch.offsets.start if self._backwards else stretch.offsets.stop
                 # Ignore transaction markers, because their timestamps come from the broker's clock and are unrelated to
@@ -252,6 +261,13 @@ class Browser:
         the filter needs a schema that has not been fetched, the entry is yielded with False, and the caller must pass the
         entry to `_judged_with_schemas`.
         """
+        if stretch.damage is not None:
+            first, last = stretch.offsets.start, stretch.damage.offsets[-1]
+            record, unknown = (
+                Record(first, -1, None, None),
+                BatchHeader(first, last, 0, 0, "none", -1, -1, -1, -1, False),
+            )
+            yield record, Entry(partition, record, Kind.DATA, unknown, 0, 0, 0, str(stretch.damage)), True
         wanted = self._wanted
         for batch, kind in stretch.batches:
             if kind in (Kind.MARKER, Kind.ABORTED) and not self._as_stored:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Callable, Mapping, Set
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Set
 from math import inf
 from typing import NamedTuple
 
 from kbroker.client.admin import EARLIEST, LATEST, Place, offsets_at
 from kbroker.client.cluster import PAUSE_SECONDS_MAX, Cluster
 from kbroker.client.connection import Connection
+from kbroker.client.damage import Withheld, damage_at
 from kbroker.client.errors import ClientError, Disconnected, Unreachable
 from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
 from kbroker.client.fetching import WAIT_MS, fetch
@@ -73,8 +74,9 @@ class Consumer:
     """Reads partitions from the given offsets until the caller stops iterating.
 
     `on_stall` is called with a message, once per offset, if tiered records do not arrive or a transaction stays open.
-    `on_unreadable` is called with the partition and the offset if the leader keeps failing to read its own log there.
-    Reading continues unless the callback raises.
+    `on_unreadable` is called with the partition, the offset and the damage if the leader withholds damaged batches there.
+    It is called with None for the damage if the leader keeps failing to read its own log for another reason. Reading
+    continues unless the callback raises.
     """
 
     def __init__(
@@ -84,7 +86,7 @@ class Consumer:
         *,
         isolation: int = READ_UNCOMMITTED,
         on_stall: Callable[[str], None] | None = None,
-        on_unreadable: Callable[[Place, int], None] | None = None,
+        on_unreadable: Callable[[Place, int, Withheld | None], None] | None = None,
     ) -> None:
         self.positions = dict(positions)  # the next offset to yield in each partition
         self._cluster = cluster
@@ -179,7 +181,10 @@ class Consumer:
             for part in sorted(parts, key=lambda each: each.error_code == ErrorCode.KAFKA_STORAGE_ERROR):
                 if part.outcome is Outcome.OUT_OF_RANGE:
                     await self._skip_gap(part.place)
-                elif part.outcome in (Outcome.RECORDS, Outcome.ERROR):
+                elif part.outcome is Outcome.RECORDS:
+                    self._queue_batches(part, taken)
+                elif part.outcome is Outcome.ERROR:
+                    await self._report_damage(connection, parts)
                     self._queue_batches(part, taken)
             if not taken.chunks:
                 room.release()
@@ -208,7 +213,14 @@ class Consumer:
             )
             self._on_stall(f"waiting for offset {offset} of {name_of(place)}: {why}")
         elif part.error_code and self._on_unreadable is not None:
-            self._on_unreadable(place, offset)
+            self._on_unreadable(place, offset, None)
+
+    async def _report_damage(self, leader: Connection, parts: Iterable[FetchResult]) -> None:
+        for part in parts:
+            if part.error_code == ErrorCode.KAFKA_STORAGE_ERROR and self._on_unreadable is not None:
+                offset = self._asked[part.place]
+                if (damage := await damage_at(leader, part.place, offset)) is not None:
+                    self._on_unreadable(part.place, offset, damage)
 
     async def _is_held(self, place: Place, offset: int) -> bool:
         if self._isolation != READ_COMMITTED:
@@ -241,11 +253,10 @@ class Consumer:
 
 
 def unreadable_text(place: Place, offset: int) -> str:
-    """Return the message for a Fetch of a local offset that fails with KAFKA_STORAGE_ERROR."""
+    """Return the message for a Fetch of a local offset that fails with KAFKA_STORAGE_ERROR, but must not be skipped."""
     return (
-        f"{name_of(place)} cannot be read at offset {offset}, because the leader's log is damaged or its disk is "
-        "failing. If the leader has logged `damaged batch not sent`, continue at the `skip_to` offset in that line. "
-        "See docs/bad-disk.md#a-log-is-damaged"
+        f"{name_of(place)} cannot be read at offset {offset}, because the leader has a storage error that may be "
+        "temporary. Try again, or run `kbroker cluster status`. See docs/bad-disk.md"
     )
 
 

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from kbroker.client.admin import EARLIEST, LATEST, Place, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.consumer import name_of, unreadable_text
+from kbroker.client.damage import Withheld, damage_at
 from kbroker.client.errors import error_about, naming_denial
 from kbroker.client.fetch_results import FetchResult, Outcome
 from kbroker.client.fetching import read_partition
@@ -62,6 +63,8 @@ class Stretch(NamedTuple):
 
     offsets: range
     batches: list[tuple[RecordBatch, Kind]]
+    # Set if the leader withholds the entire range because it is damaged. `batches` is then empty.
+    damage: Withheld | None = None
 
 
 class LogReader:
@@ -123,6 +126,7 @@ class LogReader:
         span = self._spans.get(partition, span)
         at = offsets.stop
         low = offsets.start
+        damaged: Stretch | None = None  # held back until its first offset is known
         while at > low:
             bulk_span = self._bulk_spans.get(partition, 0)
             stretch = await self._fetch(partition, range(max(low, at - max(span, bulk_span)), at))
@@ -133,12 +137,21 @@ class LogReader:
                 else:
                     span = max(1, min(span // 2, at - stretch.offsets.stop))
                 continue
+            if stretch.damage is not None:
+                at = stretch.offsets.start
+                damaged = stretch._replace(offsets=range(at, (damaged or stretch).offsets.stop))
+                continue
+            if damaged is not None:
+                yield damaged
+                damaged = None
             first = stretch.batches[0][0].base_offset if stretch.batches else at
             covered = range(max(low, min(first, stretch.offsets.start)), at)
             at, span = covered.start, max(span, self._span_that_fits(len(covered), stretch))
             self._spans[partition] = span
             self._sample(partition, len(covered), stretch)
             yield Stretch(covered, stretch.batches[::-1])
+        if damaged is not None:
+            yield damaged
 
     def _sample(self, partition: int, offsets: int, stretch: Stretch) -> None:
         """Estimate a partition's offsets per Fetch of `_bulk_bytes`, from a `stretch` that covered `offsets` offsets."""
@@ -167,6 +180,8 @@ class LogReader:
         isolation = READ_COMMITTED if is_stable else READ_UNCOMMITTED
         place = (self.topic, partition)
         part = await self._cluster.retry(lambda: self._read(place, offsets.start, isolation))
+        if isinstance(part, Withheld):
+            return Stretch(range(offsets.start, min(part.offsets.stop, offsets.stop)), [], part)
         if part.outcome is Outcome.OUT_OF_RANGE:  # retention has deleted these records
             start = (await known_offsets(self._cluster, [place], EARLIEST)).get(place, stop)
             return Stretch(range(offsets.start, min(start, stop) if start > offsets.start else stop), [])
@@ -180,7 +195,7 @@ class LogReader:
             [(each, _kind(each, aborted, is_stable)) for each in batches if each.base_offset < stop],
         )
 
-    async def _read(self, place: Place, offset: int, isolation: int) -> FetchResult:
+    async def _read(self, place: Place, offset: int, isolation: int) -> FetchResult | Withheld:
         part = await read_partition(
             self._cluster,
             place,
@@ -189,10 +204,12 @@ class LogReader:
             isolation=isolation,
             remote_seconds_max=REMOTE_SECONDS_MAX,
         )
-        if part.error_code == ErrorCode.KAFKA_STORAGE_ERROR and not await may_be_remote(
-            await self._cluster.leader(*place), place, offset
-        ):
-            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, unreadable_text(place, offset))
+        if part.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+            leader = await self._cluster.leader(*place)
+            if (damage := await damage_at(leader, place, offset)) is not None:
+                return damage
+            if not await may_be_remote(leader, place, offset):
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, unreadable_text(place, offset))
         if part.outcome is Outcome.ERROR:
             raise naming_denial(error_about(f"{name_of(place)} cannot be read", part.error_code), place[0])
         return part

@@ -210,6 +210,8 @@ async def _read(
     try:
         async with aclosing(reader.forwards(partition, range(offset + deleted, end))) as stretches:
             async for stretch in stretches:
+                if stretch.damage is not None:  # the age of the first unread record is unknown
+                    return size
                 size += sum(batch.size for batch, _ in stretch.batches)
                 if entry := next(Browser(reader).entries_of(partition, stretch), None):
                     kept = entry.cut(RecordDecoder(topic)) if keep_records else None

@@ -298,6 +298,7 @@ OWN_APIS: dict[int, Api] = {
     27530: _read("handlers.segments.handle_describe_segments", 0, 0, on_cluster(Op.DESCRIBE)),
     27531: _read("handlers.tiers.handle_describe_tiers", 0, 0, on_each(Op.DESCRIBE, Resource.TOPIC)),
     27532: _api("handlers.tiers.handle_reuse_offsets", 0, 0, on_cluster(Op.ALTER, audited=True)),
+    27533: _read("handlers.damage.handle_describe_damage", 0, 0, on_each(Op.READ, Resource.TOPIC)),
     27540: _read("handlers.clients.handle_describe_clients", 0, 1, on_cluster(Op.DESCRIBE)),
 }
 

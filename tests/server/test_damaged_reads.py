@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import pytest
 from click.testing import CliRunner
+from confluent_kafka import Producer
 
 from kbroker.cli import main
-from kbroker.client import consumer
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.records import split_batches
 from kbroker.testing import Broker
+from tests.support.console import Visitor, console
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of, fetch_request
 from tests.support.raw_share import Queue, configure
@@ -97,17 +98,70 @@ def test_a_share_group_stops_at_the_damaged_batch_until_it_is_reset(broker):
         assert [(2, 2, 1)] == queue.worker().take()
 
 
-def test_consume_fails_at_the_damaged_batch_and_says_how_to_skip_it(broker, monkeypatch):
-    monkeypatch.setattr(consumer, "STALL_SECONDS", 0)
-
+def test_consume_fails_at_the_damaged_batch_and_says_how_to_skip_it(broker):
     failed = run(broker, "consume", "orders", "-e", "-f", "%o ")
 
     assert (1, "0 ") == (failed.exit_code, failed.stdout)
-    assert "orders-0 cannot be read at offset 1" in failed.stderr
-    assert "`skip_to`" in failed.stderr
+    assert "orders-0: offset 1 cannot be read, because the broker's log is damaged" in failed.stderr
+    assert "`kbroker consume orders -p 0 --from 2 " in failed.stderr
+    assert "`kbroker group reset-offsets GROUP --topic orders:0 --to 2 --execute " in failed.stderr
     for options, printed in ((("--until", "1"), "0 "), (("--from", "2"), "2 ")):
         done = run(broker, "consume", "orders", "-e", "-f", "%o ", *options)
         assert (0, printed) == (done.exit_code, done.stdout)
+
+
+@pytest.fixture(scope="module")
+def riddled(tmp_path_factory):
+    """A broker whose topic `audit` has eight batches of ten records.
+
+    The batches at 10, 20 and 40 have a wrong CRC, and the batch at 60 has a broken header.
+    """
+    scrubbing = {"kbroker.scrub.interval.ms": 1000, "kbroker.scrub.bytes.per.second": 1 << 30}
+    with Broker(scrubbing, data_dir=tmp_path_factory.mktemp("riddled")) as running:
+        running.create_topic("audit")
+        producer = Producer({"bootstrap.servers": running.bootstrap_servers, "linger.ms": 10_000})
+        producer.list_topics("audit")
+        for offset in range(80):
+            producer.produce("audit", b"<%d>" % offset + b" " * 500, partition=0)
+            if offset % 10 == 9:
+                assert 0 == producer.flush(60)
+        running.restart()
+        [path] = running.data_dir.glob("audit-0/*.log")
+        data = bytearray(path.read_bytes())
+        sizes = [each.size for each in split_batches(memoryview(data))]
+        assert 8 == len(sizes)
+        for number, byte in (1, 100), (2, 100), (4, 100), (6, 16):
+            data[sum(sizes[:number]) + byte] ^= 1
+        with path.open("r+b") as file:
+            file.write(data)
+        eventually((running.data_dir / "audit-0/check-crcs").exists)
+        yield running
+
+
+# After the broken header, a Fetch finds nothing before the next index entry, which has the last offset of its batch.
+@pytest.mark.parametrize("start, after", [(0, 30), (15, 30), (30, 50), (50, 79), (65, 79)])
+def test_consume_names_the_next_readable_offset(riddled, start, after):
+    failed = run(riddled, "consume", "audit", "-e", "--from", str(start))
+
+    assert f"`kbroker consume audit -p 0 --from {after} " in failed.stderr
+
+
+def test_the_console_marks_damaged_batches_and_continues(riddled):
+    expected = [*range(11), *range(30, 41), *range(50, 61)]
+
+    with console(riddled.bootstrap_servers) as running:
+        visitor = Visitor.with_link(running.link)
+        newest_first, oldest_first = (
+            visitor.get("/topics/audit"),
+            visitor.get("/topics/audit?from=0&stored=1"),
+        )
+        single = visitor.get("/topics/audit/records/0/10")
+
+    assert [*expected, *range(70, 80)] == newest_first.offsets[::-1]
+    assert [*expected, 79] == oldest_first.offsets
+    assert 3 == newest_first.body.count(b'class="badge bad">damaged')
+    assert "10 to 29 cannot be read" in single.text
+    assert "compaction" not in oldest_first.text
 
 
 def run(broker, *arguments):

@@ -253,6 +253,8 @@ async def _digests_written(
     records = 0
     async with aclosing(reader.forwards(partition, range(max(start, offset_min), end))) as stretches:
         async for stretch in stretches:
+            if stretch.damage is not None:
+                raise ClientError(f"{topic}-{partition} cannot be read: {stretch.damage}")
             for batch, kind in stretch.batches:
                 if batch.producer_id == producer_id and batch.producer_epoch > epoch:
                     return written, records == batch.base_offset - offset_min

@@ -101,6 +101,7 @@ APIS: dict[int, tuple[str, str]] = {
     27530: ("own", "DescribeSegments"),
     27531: ("own", "DescribeTiers"),
     27532: ("own", "ReuseOffsets"),
+    27533: ("own", "DescribeDamage"),
     27540: ("own", "DescribeClients"),
 }
 

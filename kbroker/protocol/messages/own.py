@@ -491,6 +491,24 @@ class ReuseOffsetsResponse(Message, key=27532, valid="0", flexible=0):
     partitions: list[WaitingPartition] = array(WaitingPartition)
 
 
+class DescribeDamageRequest(Message, key=27533, valid="0", flexible=0):
+    """Asks a partition's leader whether it withholds damaged batches at `offset`."""
+
+    topic: str = string()
+    partition: int = int32()
+    offset: int = int64()
+
+
+class DescribeDamageResponse(Message, key=27533, valid="0", flexible=0):
+    """The end of the damage."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    # The first offset after the damage, or -1 if the client should skip nothing.
+    next_offset: int = int64(default=-1)
+    is_tiered: bool = boolean()  # whether the bucket may have an intact copy of the damaged batches
+
+
 class DescribeClientsRequest(Message, key=27540, valid="0-1", flexible=0):
     """Asks for this broker's clients, and for their load during the next `interval_ms`."""
 

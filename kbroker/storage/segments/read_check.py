@@ -53,6 +53,7 @@ class CheckedLog(Protocol):
     def readable(self) -> int: ...
     @property
     def may_have_gaps(self) -> bool: ...
+    def find(self, offset: int, up_to: int, max_bytes: int, min_one: bool, wait: bool) -> Region | None: ...
 
 
 class _Source(NamedTuple):
@@ -126,6 +127,22 @@ def keep_intact(
         raise scan.Damaged(region.at, f"{region.file.path}: {damage.why}") from None
     if size < region.size:
         region.shorten_to(size)
+
+
+def offset_after_damage(log: CheckedLog, offset: int, *, wait: bool) -> int:
+    """Return the next offset that may be readable, after a read at `offset` has met damage.
+
+    May raise OSError or NotCached.
+    """
+    try:
+        region = log.find(offset, log.readable, 1, True, wait)
+    except scan.Damaged:
+        # The search for the batch has met a broken header, so nothing is readable before the next index entry.
+        segment, end, _ = _source_of(log, offset, None, wait)
+        indexed = () if segment.index is None else segment.index.offsets
+        at = bisect_right(indexed, offset - segment.base)
+        return min(segment.base + indexed[at], end) if at < len(indexed) else end
+    return offset if region is None else _source_of(log, offset, region, wait).offset_after(region.at, offset)
 
 
 def _source_of(log: CheckedLog, offset: int, region: Region | None, wait: bool) -> _Source:
