@@ -376,7 +376,7 @@ def test_a_damaged_header_is_an_error_and_archives_no_record(serve, position, bi
         file.write(bytes([byte ^ bit]))
     anne = queue.worker()
 
-    anne.send_fetch(max_wait_ms=60_000)
+    anne.send_fetch(max_wait_ms=10)
 
     assert E.KAFKA_STORAGE_ERROR == anne.client.receive().responses[0].partitions[0].error_code
     assert (0, 10) == queue.progress()
