@@ -30,7 +30,7 @@ class RenameRetries:
         self._timers: dict[str, Timer] = {}
 
     def add(self, name: str, attempt: Callable[[], None], error: OSError) -> None:
-        """Call `attempt` until it raises no OSError, unless the folder already has a retry. `error` is the first failure."""
+        """Call `attempt` until it raises no OSError, unless the folder has a retry. `error` is the first failure."""
         if name not in self._timers:
             self._failed(name, attempt, error, 0)
 

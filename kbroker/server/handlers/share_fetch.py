@@ -157,10 +157,10 @@ class _ShareFetch:
         "_max_records",
         "_meter",
         "_min_bytes",
-        "_unavailable",
         "_services",
         "_session",
         "_step",
+        "_unavailable",
         "slot",
     )
 
