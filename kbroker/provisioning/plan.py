@@ -20,7 +20,7 @@ from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.options import BadValue, Option
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
-from kbroker.provisioning import lockout, pruning
+from kbroker.provisioning import inherited, lockout, pruning
 from kbroker.provisioning.changes import (
     ALLOW_WIDER_ACCESS,
     Change,
@@ -390,10 +390,17 @@ class _Planner:
         if present is None:
             return _lacking(topic.inherited, self._state.default_configs, TOPIC_OPTIONS)
         pinned = _lacking(topic.inherited, present.inherited, TOPIC_OPTIONS)
-        if not self._choices.alter_existing:
-            # A value that was chosen for this topic is reported as a difference, and does not fail a repeated import.
-            for name in _lacking(pinned, present.configs, TOPIC_OPTIONS).keys() & present.configs:
+        if self._choices.alter_existing:
+            return pinned
+        effective = present.inherited | present.configs
+        for name in self._unskipped(_lacking(pinned, present.configs, TOPIC_OPTIONS)):
+            if name in present.configs or name in topic.configs:
+                # A value that was chosen for this topic is reported as a difference, and does not fail a repeated import.
                 del pinned[name]
+            elif not inherited.protects_records(name, pinned[name], effective):
+                del pinned[name]
+                if name in effective and inherited.has_effect(name, effective):
+                    self._keeps(topic, f"{name}={effective[name]}, which it inherits")
         return pinned
 
     def _create_topic(self, topic: Topic) -> None:

@@ -88,6 +88,36 @@ def test_an_existing_topic_gets_the_retention_only_with_the_flag(cli, keeping, t
 
 
 @pytest.mark.parametrize(
+    ("policy", "inherited", "code", "words"),
+    [
+        ("compact", "retention.ms: -1", 0, ""),
+        ("delete", "delete.retention.ms: 999999999, min.compaction.lag.ms: 1000", 0, ""),
+        ("delete", "retention.ms: 1000", 0, "it keeps retention.ms=604800000, which it inherits"),
+        ("delete", "retention.bytes: 1000", 0, "it keeps retention.bytes=-1"),
+        ("compact", "max.compaction.lag.ms: 1000", 0, "it keeps max.compaction.lag.ms="),
+        (None, "cleanup.policy: 'compact,delete'", 0, "it keeps cleanup.policy=delete"),
+        (None, "cleanup.policy: compact", 1, "exists without cleanup.policy=compact"),
+        ("compact,delete", "retention.ms: -1", 1, "exists without retention.ms=-1"),
+        ("compact", "delete.retention.ms: 999999999", 1, "exists without delete.retention.ms="),
+        ("compact", "min.compaction.lag.ms: 1000", 1, "exists without min.compaction.lag.ms="),
+    ],
+)
+def test_an_inherited_config_fails_an_import_only_if_the_existing_topic_would_lose_records(
+    cli, broker, name, tmp_path, policy, inherited, code, words
+):
+    configs = {"cleanup.policy": policy} if policy else {}
+    cli("topic", "create", name, *["-c", f"cleanup.policy={policy}"] * bool(policy))
+    (file := tmp_path / "file").write_text(
+        f"topics: [{{name: {name}, configs: {configs}, inherited: {{{inherited}}}}}]"
+    )
+
+    error = " ".join(cli("import", file, code=code).err.split())
+
+    assert words in error if words else "differs" not in error
+    assert configs == own_configs(cli, broker, name)
+
+
+@pytest.mark.parametrize(
     ("inherited", "words"), [("{segment.ms: 1h}", "unknown field `segment.ms`"), ("7d", "must be a mapping")]
 )
 def test_only_retention_configs_can_be_inherited(cli, name, tmp_path, inherited, words):
