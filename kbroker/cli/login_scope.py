@@ -79,7 +79,7 @@ def registry_for(
     in_file = reach.registry_options.get(URL, "")
     user_info = _registry_login_variable(in_file if url is None else url, environment)
     if url is not None and not _is_among(url, in_file) and (in_file or reach.profile):
-        return _other_registry(reach, url, by, user_info)
+        return _other_registry(reach, url, by, user_info, environment)
     chosen = registry_settings(reach, url, by=by, user_info=user_info)
     # The login of the flag or the variable takes precedence over a file's login, but not over a profile's.
     if chosen is None or not in_file or (_has_login(chosen) and not reach.profile):
@@ -110,7 +110,9 @@ def _registry_login_variable(url: str, environment: Mapping[str, str]) -> str:
     return environment.get(REGISTRY_LOGIN_VARIABLE, "") if not own or _is_among(url, own) else ""
 
 
-def _other_registry(reach: ClientSettings, url: str, by: str, user_info: str) -> RegistrySettings:
+def _other_registry(
+    reach: ClientSettings, url: str, by: str, user_info: str, environment: Mapping[str, str]
+) -> RegistrySettings:
     """Return the settings for a registry that is not the file's or the profile's own, without their logins."""
     from dataclasses import replace
 
@@ -130,23 +132,42 @@ def _other_registry(reach: ClientSettings, url: str, by: str, user_info: str) ->
         return other
     own = registry_settings(reach, None, by=by)
     assert own is not None
+    to_use_own = _to_use_own_registry(reach, by, environment)
     if reach.profile:
         raise ClientError(
-            f"the profile {reach.profile} uses the schema registry {own}, but {by} specifies {other}. Remove "
-            "one of them, or specify the brokers with -b to bypass the profile"
+            f"the profile {reach.profile} uses the schema registry {own}, but {by} specifies {other}. To use the "
+            f"profile's registry, {to_use_own}. To bypass the profile, specify the brokers with -b"
+            + " instead of --profile"
+            * reach.is_profile_typed
         )
+    needs_file = _has_login(own) and not _has_login(other)
+    to_use_other = (
+        f"use a file that has its address in {URL}" if needs_file else f'pass `{REGISTRY_FLAG} "${by}"`'
+    )
     if by == REGISTRY_VARIABLE:
         raise ClientError(
             f"{by} specifies {other}, but the --command-config file is for the schema registry {own}. To use the "
-            f"file's registry, run `unset {by}`. To use the variable's, pass `{REGISTRY_FLAG} \"${by}\"`"
+            f"file's registry, {to_use_own}. To use the variable's, {to_use_other}"
         )
-    if _has_login(own) and not _has_login(other):
+    if needs_file:
         raise ClientError(
             f"the login in the --command-config file is for the schema registry {own}, so it is not sent to "
-            f"{other}. Remove {by} to use the file's registry, or use a file that has the other registry's "
-            f"address in {URL}"
+            f"{other}. To use the file's registry, {to_use_own}. To use the other registry, {to_use_other}"
         )
     return other
+
+
+def _to_use_own_registry(reach: ClientSettings, by: str, environment: Mapping[str, str]) -> str:
+    """Return all the steps after which the command uses the registry of its file or profile."""
+    from kbroker.client.schemas.settings import URL
+
+    steps = [f"remove {REGISTRY_FLAG}"] * (by == REGISTRY_FLAG)
+    variable = None if reach.is_profile_typed else environment.get(REGISTRY_VARIABLE)
+    if variable and not _is_among(variable, reach.registry_options[URL]):
+        # Without its address, the other registry's login would be sent to this registry.
+        login = f" {REGISTRY_LOGIN_VARIABLE}" * bool(environment.get(REGISTRY_LOGIN_VARIABLE))
+        steps.append(f"run `unset {REGISTRY_VARIABLE}{login}`")
+    return " and ".join(steps)
 
 
 def _has_login(settings: RegistrySettings) -> bool:

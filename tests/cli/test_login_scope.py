@@ -1,5 +1,6 @@
 """A login goes only to the address that was configured with it: brokers, registries and a mirror's source."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -159,6 +160,30 @@ def test_the_flag_overrides_a_file_without_a_registry_login():
 def test_the_registry_variable_cannot_redirect_a_file(variable):
     with pytest.raises(ClientError, match=f"is for the schema registry {OWN}. .* `unset {VARIABLE}`"):
         registry_for(with_registry({}), None, {VARIABLE: variable})
+
+
+@pytest.mark.parametrize("login", [{}, {"basic.auth.user.info": "file:secret"}], ids=["open", "login"])
+@pytest.mark.parametrize("environment", [{}, {VARIABLE: OTHER}, {VARIABLE: OTHER, LOGIN: "me:mine"}])
+@pytest.mark.parametrize("flag", [None, OTHER, "http://third.invalid:8081"])
+def test_each_proposal_resolves_a_conflict_of_registries(login, environment, flag):
+    settings = with_registry(login)
+    try:
+        registry_for(settings, flag, environment)
+    except ClientError as error:
+        advice = str(error)
+    else:
+        assert flag or not environment
+        return
+
+    unset = " ".join(re.findall(r"`unset (.*?)`", advice)).split()
+    rest = {name: value for name, value in environment.items() if name not in unset}
+    followed = registry_for(settings, None if "remove --schema-registry" in advice else flag, rest)
+    assert sent(registry_for(settings, None, {})) == sent(followed)
+    if f'--schema-registry "${VARIABLE}"' in advice:
+        assert OTHER == str(registry_for(settings, OTHER, environment))
+    else:
+        assert "use a file that has its address" in advice
+        assert (flag or OTHER) == str(registry_for(with_registry(login, flag or OTHER), flag, environment))
 
 
 def test_a_login_for_https_is_not_sent_over_http_to_the_same_host():
