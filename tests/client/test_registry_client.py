@@ -298,7 +298,11 @@ async def test_the_statuses_408_and_429_are_retried_after_the_time_that_the_regi
 
 @pytest.mark.parametrize(
     ("code", "words"),
-    [(429, "limits the request rate"), (40301, "without schema 1: no"), (400, "without schema 1: no")],
+    [
+        (429, "limits the request rate"),
+        (40301, r"schema 1: the schema registry at http://127.0.0.1:\d+ .*status 403\): no"),
+        (400, "without schema 1: no"),
+    ],
 )
 async def test_a_search_fails_on_a_refusal_that_may_pass(serve, waits, code, words):
     server = await serve(lambda head: answer({"error_code": code, "message": "no"}, int(str(code)[:3])))

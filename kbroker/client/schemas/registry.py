@@ -425,15 +425,15 @@ def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: s
         error = msgspec.json.decode(response.body, type=_Error)
     except (msgspec.DecodeError, UnicodeError, RecursionError):
         if status == 403:
-            raise RegistryRefusal(
-                f"{where} does not allow this request (HTTP status 403)", 403, 403
-            ) from None
+            raise RegistryRefusal(_forbidden(where), 403, 403) from None
         words = f"{endpoint} does not respond like a schema registry (HTTP status {status})"
         raise RegistryDown(f"{words}. Check the scheme, the port and the path of its address") from None
     message = error.message[:MESSAGE_CHARACTERS_MAX].rstrip(".")
     if status >= 500:
         raise RegistryDown(f"{where} has failed: {message} (error {error.error_code})")
-    if error.error_code == NO_ROUTE and endpoint.path:
+    if status == 403:
+        message = _forbidden(where) + (message and f": {message}")
+    elif error.error_code == NO_ROUTE and endpoint.path:
         message = f"{where} has no such route. Is its address {endpoint._replace(path='')}, without the path?"
     elif error.error_code == NO_SUBJECT and subject:
         raise RegistryRefusal(f"there is no subject {subject!r}", status, NO_SUBJECT, Cause.SUBJECT_MISSING)
@@ -443,6 +443,10 @@ def _result_of(response: Response, kind: type[T], endpoint: Endpoint, subject: s
     raise RegistryRefusal(
         message or f"{where} rejected the request (error {error.error_code})", status, error.error_code
     )
+
+
+def _forbidden(where: str) -> str:
+    return f"{where} does not allow this request (HTTP status 403)"
 
 
 def _fields_of(schema: NewSchema) -> dict[str, Any]:
