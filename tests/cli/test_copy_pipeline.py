@@ -5,7 +5,13 @@ import io
 import json
 import math
 import random
+import re
+import shutil
 import struct
+import subprocess
+from datetime import UTC, datetime
+from decimal import Decimal
+from pathlib import Path
 
 import fastavro
 import msgspec
@@ -205,8 +211,9 @@ def refusal(cli, registry, topic, *options):
         ("avro", AVRO["Cancelled"], AVRO["Placed"], b"\2A\0\0\0"),
         ("protobuf", PROTO, PROTO.replace("Cancelled", "Paid"), b"\2\2\n\1A"),
         ("json", {"title": "shop.Cancelled"}, {"title": "shop.Placed"}, b"{}"),
+        ("json", {"$id": "shop.Cancelled"}, {"$id": "shop.Placed"}, b"{}"),
     ],
-    ids=["avro", "protobuf", "json"],
+    ids=["avro", "protobuf", "json", "untitled json"],
 )
 def test_an_event_gets_another_type_only_if_its_line_names_none(
     cli, broker, registry, register, topic, copy, kind, own, other, content
@@ -241,6 +248,230 @@ def test_a_value_that_the_schema_would_change_is_refused(
 
     assert words in refusal(cli, registry, topic, "--value-schema", topic + message)
     assert 1 == len(broker.records(topic))
+
+
+def avro_of(**fields):
+    return {
+        "type": "record",
+        "name": "R",
+        "fields": [{"name": name, "type": each} for name, each in fields.items()],
+    }
+
+
+def avro_bytes(schema, value):
+    fastavro.schemaless_writer(out := io.BytesIO(), schema, value)
+    return out.getvalue()
+
+
+def logical(kind, name, **properties):
+    return {"type": kind, "logicalType": name, **properties}
+
+
+def proto_of(fields):
+    return f'syntax = "proto3"; import "google/protobuf/any.proto"; message R {{ {fields} }}'
+
+
+def sized(number, data):
+    return bytes([number << 3 | 2, len(data)]) + data if data else b""
+
+
+def evolved_avro(chance):
+    """Return two versions of a schema, and random records in both."""
+    cents, mills = (logical("bytes", "decimal", precision=20, scale=scale) for scale in (2, 3))
+    colors = [{"type": "enum", "name": "E", "symbols": list(each)} for each in ("AB", "CBA")]
+    changes = {
+        "a": ("string", "bytes"),
+        "b": (["null", "bytes"], ["string", "null"]),
+        "c": ({"type": "array", "items": "float"}, {"type": "array", "items": ["null", "double"]}),
+        "d": (cents, mills),
+        "e": (logical("long", "timestamp-millis"), logical("long", "timestamp-micros")),
+        "f": colors,
+        "g": (["null", "long"], ["null", "int", "long"]),
+        "h": ({"type": "map", "values": ["int", "string"]}, {"type": "map", "values": ["bytes", "double"]}),
+        "next": (["null", "R"], ["null", "R"]),
+    }
+    old, new = (avro_of(**{name: each[at] for name, each in changes.items()}) for at in (0, 1))
+
+    def values(depth):
+        text, count = text_of(chance), chance.randrange(-99, 99)
+        (single,) = struct.unpack("f", struct.pack("f", chance.choice([chance.random(), math.inf])))
+        same = {
+            "c": [single],
+            "d": Decimal(count) / 100,
+            "e": datetime.fromtimestamp(count, UTC),
+            "f": chance.choice("AB"),
+            "g": ("long", count),
+        }
+        before, after = values(depth - 1) if depth else (None, None)
+        return (
+            same | {"a": text, "b": text.encode(), "h": {"x": text, "y": count}, "next": before},
+            same
+            | {"a": text.encode(), "b": text, "h": {"x": text.encode(), "y": float(count)}, "next": after},
+        )
+
+    pairs = [values(chance.randrange(3)) for _ in range(RECORDS)]
+    return old, new, [(avro_bytes(old, before), avro_bytes(new, after)) for before, after in pairs]
+
+
+def evolved_protobuf(chance):
+    """Return two versions of a schema, and random records in both."""
+    same = "R next = 5; google.protobuf.Any any = 6; message Item { %s id = 1; }"
+    old = "string a = 1; repeated bytes b = 2; map<string, string> c = 3; int32 d = 4; float e = 7; int32 f = 8;"
+    new = "bytes a = 1; repeated string b = 2; map<string, bytes> c = 3; optional int64 d = 4; double e = 7; int32 f = 9;"
+    pairs = []
+    for _ in range(RECORDS):
+        a, b = (chance.choice([text_of(chance), "ABCD1234"]).encode() for _ in range(2))
+        start = sized(1, a) + sized(2, b) + sized(3, sized(1, b"k") + sized(2, a + b"x"))
+        start += chance.choice([b"", b"\x20\7"]) + sized(5, sized(1, b))
+        start += sized(6, sized(1, b"x/R.Item") + sized(2, sized(1, a)))
+        single = struct.pack("<f", 1 + chance.random())
+        pairs.append(
+            (
+                b"\0" + start + b"\x3d" + single,
+                b"\0" + start + b"\x39" + struct.pack("<d", *struct.unpack("<f", single)),
+            )
+        )
+    return proto_of(old + same % "string"), proto_of(new + same % "bytes"), pairs
+
+
+@pytest.mark.parametrize(("kind", "evolved"), [("avro", evolved_avro), ("protobuf", evolved_protobuf)])
+def test_records_of_an_older_version_keep_their_values(
+    cli, broker, registry, register, topic, copy, kind, evolved
+):
+    chance = random.Random(SEED)
+    old, new, pairs = evolved(chance)
+    frames = register(topic, old, kind), register(copy, new, kind)
+    for pair in pairs:
+        version = chance.randrange(2)
+        broker.produce(topic, frames[version] + pair[version], partition=0)
+
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).out
+    cli("produce", copy, "-i", "json", "--value-schema", copy, stdin=lines.encode())
+
+    assert [frames[1] + after for _, after in pairs] == [each.value for each in broker.records(copy)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "value", "words"),
+    [
+        ("bytes", "string", b"\xff", "from bytes to string"),
+        ("int", "float", 2**24 + 1, "from int to float"),
+        ("double", ["null", "float"], 0.1, "from double to float"),
+        ("bytes", logical("bytes", "decimal", precision=4), b"12", "from bytes to decimal"),
+        (logical("int", "date"), "string", 1, "from date to string"),
+        (
+            logical("long", "timestamp-millis"),
+            logical("long", "timestamp-micros"),
+            10**15,
+            "from timestamp-millis",
+        ),
+        ("bytes x = 1;", "string x = 1;", b"\n\1\xff", "from bytes to string"),
+        ("string x = 1;", "int32 x = 1;", b"\n\0017", "from string to integer"),
+        ("int32 x = 1;", "int32 old = 1; int32 x = 2;", b"\x08\7", "its number from 1 to 2"),
+        (
+            "enum E { A = 0; B = 1; } E x = 1;",
+            "enum E { A = 0; C = 1; B = 2; } E x = 1;",
+            b"\x08\1",
+            "the numbers of R.E",
+        ),
+    ],
+)
+def test_a_field_that_cannot_keep_its_value_is_refused_with_a_fix(
+    cli, broker, registry, register, topic, copy, old, new, value, words
+):
+    if str(old).endswith(";"):
+        kind, old, new, content = "protobuf", proto_of(old), proto_of(new), b"\0" + value
+    else:
+        kind, old, new, content = "avro", avro_of(x=old), avro_of(x=new), avro_bytes(old, value)
+    broker.produce(topic, (frame := register(topic, old, kind)) + content)
+    register(copy, new, kind)
+
+    error = refusal(cli, registry, topic, "--value-schema", copy)
+
+    assert f"the field x has changed {words}" in error
+    assert f"original schema (id {int.from_bytes(frame)} " in error
+    assert "remove the field value_fingerprint" in error
+    assert 1 == len(broker.records(topic))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "before", "after"),
+    [("string", "bytes", b"\4\xc3\xab", b"\xc3\xab"), ("bytes", "string", b"\xc3\xab", b"\4\xc3\xab")],
+)
+def test_a_key_of_a_primitive_type_is_converted(
+    cli, broker, registry, register, topic, copy, old, new, before, after
+):
+    broker.produce(topic, None, key=register(topic, old, "avro") + before)
+    frame = register(copy, new, "avro")
+
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).out
+    cli("produce", copy, "-i", "json", "--key-schema", copy, stdin=lines.encode())
+
+    assert [frame + after] == [each.key for each in broker.records(copy)]
+
+
+def test_the_id_of_another_registry_is_not_trusted(cli, broker, registry, register, topic, copy):
+    old, new, content = avro_of(x="string"), avro_of(x="bytes"), avro_bytes("string", "ë")
+    broker.produce(topic, register(topic, old, "avro") + content)
+    line = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).json
+    frame = register(copy, new, "avro")
+    # In the source's registry, the original schema had the id that the target schema has here.
+    line["value_format"][0] = f"schema {int.from_bytes(frame)}"
+
+    def produce(line, schema, code=0):
+        return cli(
+            "produce",
+            copy,
+            "-i",
+            "json",
+            "--value-schema",
+            schema,
+            stdin=json.dumps(line).encode(),
+            code=code,
+        )
+
+    assert "does not have it. Register that schema" in " ".join(produce(line, copy, code=1).err.split())
+    produce(line, topic)
+    register(topic, new, "avro")
+    produce(line, topic)
+    del line["value_fingerprint"]
+    produce(line, copy)
+
+    values = [register(topic, old, "avro") + content, frame + content, frame + b"\2\xeb"]
+    assert sorted(values) == sorted(each.value for each in broker.records(copy))
+
+
+def test_a_value_gets_another_schema_format_only_on_request(cli, broker, registry, register, topic, copy):
+    broker.produce(topic, register(topic, avro_of(x="bytes"), "avro") + b"\x08ABCD")
+    register(copy, proto_of("bytes x = 1;"), "protobuf")
+
+    assert "decoded from avro, but the schema is protobuf" in refusal(
+        cli, registry, topic, "--value-schema", copy
+    )
+
+
+@pytest.mark.skipif(shutil.which("jq") is None, reason="needs jq")
+def test_the_filter_in_the_guide_changes_only_its_field(cli, broker, registry, register, topic, copy):
+    guide = (Path(__file__).parents[2] / "docs/records-with-schemas.md").read_text()
+    (program,) = re.findall(r"^jq -c '(.*)'$", guide, re.MULTILINE)
+    schema = avro_of(id="long", total=logical("bytes", "decimal", precision=30, scale=4), customer="string")
+    frame, numbers = (
+        register(topic, schema, "avro"),
+        {"id": 2**62 + 1, "total": Decimal("1234567890123456789.0001")},
+    )
+    ann, joanna, corrected = (
+        frame + avro_bytes(schema, numbers | {"customer": each}) for each in ("ann", "joanna", "Ann")
+    )
+    for value in (ann, None, joanna):
+        broker.produce(topic, value, partition=0)
+
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).out
+    edited = subprocess.run(
+        ["jq", "-c", program], input=lines.encode(), capture_output=True, check=True
+    ).stdout
+    cli("produce", copy, "-i", "json", "--value-schema", topic, stdin=edited)
+
+    assert [corrected, None, joanna] == [each.value for each in broker.records(copy)]
 
 
 def test_a_key_is_not_written_in_another_format_or_without_its_compression(

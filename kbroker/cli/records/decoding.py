@@ -101,6 +101,7 @@ def _for_json(
         return stored, fields
     if decoded.type_name:
         fields[f"{part}_type"] = decoded.type_name
+        fields[f"{part}_fingerprint"] = decoded.fingerprint
     if decoded.schema_name and decoded.reason:
         fields[f"{part}_incomplete"] = decoded.reason
     elif has_registry and decoded.is_framed and decoded.form is Form.JSON and not decoded.schema_name:

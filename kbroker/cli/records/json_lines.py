@@ -20,7 +20,8 @@ from kbroker.cli.records import kcat_lines
 from kbroker.cli.records.old_records import LIKE_SECONDS, OldRecords
 from kbroker.cli.records.sources import Encoder, now_ms, send_records
 from kbroker.client.decoding import plain
-from kbroker.client.decoding.decoded import SCHEMA_STEP
+from kbroker.client.decoding.decoded import SCHEMA_STEP, Origin
+from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producer import Producer
@@ -52,18 +53,21 @@ class Line(msgspec.Struct, forbid_unknown_fields=True):
     # `topic` and `offset` are accepted because `consume` writes them, but they are ignored.
     topic: msgspec.Raw = msgspec.Raw(b"null")
     offset: msgspec.Raw = msgspec.Raw(b"null")
-    # For a decoded key or value, `consume` adds the decoding steps, the name of the type within the schema, and the
-    # reason if the text does not represent all of the data.
+    # For a decoded key or value, `consume` adds the decoding steps, the name of the type within the schema, that
+    # type's fingerprint, and the reason if the text does not represent all of the data.
     key_format: tuple[str, ...] = ()
     value_format: tuple[str, ...] = ()
     key_type: str = ""
     value_type: str = ""
+    key_fingerprint: str = ""
+    value_fingerprint: str = ""
     key_incomplete: str = ""
     value_incomplete: str = ""
 
 
 _UNDECODED = Line()
-_DESCRIPTIONS = ("_format", "_type", "_incomplete")  # the suffixes of the fields that people do not write
+# The suffixes of the fields that people do not write.
+_DESCRIPTIONS = ("_format", "_type", "_fingerprint", "_incomplete")
 _RAW_COPY = "Run consume without --schema-registry, --key-as and --value-as to copy the original bytes"
 
 # Field names that other tools use, mapped to the name that the error message suggests instead.
@@ -96,11 +100,13 @@ class JsonSource:
     async def send(self, lines: list[bytes], first: int) -> None:
         """Send each line to the partition that it specifies, or else to the partition for its key."""
         now = now_ms()
-        numbered = [
-            (number, *self._read(line, number, now))
-            for number, line in enumerate(lines, first)
-            if line.strip()
-        ]
+        numbered = await with_schemas(
+            lambda: [
+                (number, *self._read(line, number, now))
+                for number, line in enumerate(lines, first)
+                if line.strip()
+            ]
+        )
         admitted = await self._old_records.admit([record.timestamp for _, record, _ in numbered], now)
         await send_records(self._producer, numbered[:admitted])
         if admitted < len(numbered):
@@ -170,7 +176,13 @@ class JsonSource:
             to_convert = (
                 f"Specify a schema with that type, or remove the field {part}_type to convert the {part}"
             )
-            return cast("SchemaEncoder", encoder).encoded(record, decoded_as, to_convert)
+            origin = None
+            if decoded_as and (fingerprint := getattr(line, f"{part}_fingerprint")):
+                origin = Origin(
+                    formats[0].removeprefix(SCHEMA_STEP) if formats else "", decoded_as, fingerprint
+                )
+            to_accept = f"To encode the JSON as it is, remove the field {part}_fingerprint"
+            return cast("SchemaEncoder", encoder).encoded(record, decoded_as, to_convert, origin, to_accept)
         except NotEncodable as error:
             raise BadLine(number, error.words) from None
 

@@ -31,6 +31,14 @@ class Undecodable(ValueError):
     """The bytes are not in a decoder's format, or exceed its limits. The message is the reason."""
 
 
+class Origin(NamedTuple):
+    """The schema with which a key or value was decoded, as `Decoded` describes it."""
+
+    schema_id: str
+    type_name: str
+    fingerprint: str
+
+
 class Decoded(NamedTuple):
     """A key, value or header after decoding. `data` is UTF-8, unless the form is hex."""
 
@@ -41,6 +49,7 @@ class Decoded(NamedTuple):
     is_cut: bool = False
     schema_name: str = ""  # the name of the schema that decoded the data, in the syntax of `--value-schema`
     type_name: str = ""  # the name of the data's type within that schema, such as "shop.OrderPlaced"
+    fingerprint: str = ""  # identifies the definition of that type in any registry
 
     @property
     def text(self) -> str:

@@ -59,6 +59,14 @@ class Known(NamedTuple):
     stored: Stored
     codec: Codec
     characters: int
+    fingerprints: dict[str, str]  # the cached results of `fingerprint`
+
+    def fingerprint(self, type_name: str) -> str:
+        """Return the schema's format and the `Codec.fingerprint` of one of its types, as in "avro:3fa1"."""
+        if type_name not in self.fingerprints:
+            parts = self.stored.type.lower(), self.codec.fingerprint(type_name)
+            self.fingerprints[type_name] = ":".join(filter(None, parts))
+        return self.fingerprints[type_name]
 
 
 class _Failure(NamedTuple):
@@ -122,7 +130,7 @@ class Catalog:
         except SchemaError as error:
             kind = ClientError if isinstance(error, MissingLibrary | ParserFailed) else UnusableSchema
             raise kind(f"the schema {stored.id or stored.guid} cannot be used: {error}") from None
-        return Known(stored, codec, len(stored.schema) + sum(map(len, references.values())))
+        return Known(stored, codec, len(stored.schema) + sum(map(len, references.values())), {})
 
     async def _fetch(self, wanted: Wanted) -> None:
         began = time.monotonic()
@@ -246,8 +254,11 @@ def _decode(id: SchemaId, known: Known, content: bytes) -> Decoded:
         readable = known.codec.decode(content)
     except BadData as error:
         raise Undecodable(f"it does not match its schema: {error}") from None
+    fingerprint = known.fingerprint(readable.type_name)
     if known.stored.type == JSON:
-        return as_json(readable.json)._replace(schema_name=str(id), type_name=readable.type_name)
+        return as_json(readable.json)._replace(
+            schema_name=str(id), type_name=readable.type_name, fingerprint=fingerprint
+        )
     name = f"{id}#{readable.type_name}" if known.stored.type == PROTOBUF else str(id)
     return Decoded(
         Form.JSON,
@@ -257,6 +268,7 @@ def _decode(id: SchemaId, known: Known, content: bytes) -> Decoded:
         False,
         name,
         readable.type_name,
+        fingerprint,
     )
 
 

@@ -6,15 +6,18 @@ import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from kbroker.client.decoding import frames
+from kbroker.client.decoding.decoded import Origin
 from kbroker.client.errors import ClientError, NotEncodable
+from kbroker.client.schemas import originals
 from kbroker.client.schemas.catalog import Catalog, Known
 from kbroker.client.schemas.names import schema_name
 from kbroker.config.text import decode_text
 from kbroker.protocol.records import Record
 from kbroker.schemas import PROTOBUF
-from kbroker.schemas.data import BadData, TypeMismatch
+from kbroker.schemas.data import BadData, NotExact, TypeMismatch
 from kbroker.schemas.data.codec import seconds_allowed
 
 
@@ -25,7 +28,16 @@ class _TimeIsOver(BaseException):
 class Encoder:
     """Encodes the key or value (`part`) of records with one schema. `name` is the schema's name as the user typed it."""
 
-    def __init__(self, part: str, name: str, known: Known, id: frames.SchemaId, message: str) -> None:
+    def __init__(
+        self,
+        part: str,
+        name: str,
+        known: Known,
+        id: frames.SchemaId,
+        message: str,
+        catalog: Catalog,
+        topic: str,
+    ) -> None:
         self.part, self._goal, self._known, self._id, self._message = (
             part,
             f"the schema {name}",
@@ -33,6 +45,9 @@ class Encoder:
             id,
             message,
         )
+        self._catalog, self._subject = catalog, frames.subject_of(topic, part)
+        # For each original schema, the result of `Codec.conversion_from`, or the error of looking for the schema.
+        self._conversions: dict[Origin, object] = {}
 
     @classmethod
     async def open(cls, catalog: Catalog, part: str, text: str, topic: str) -> Encoder:
@@ -52,25 +67,38 @@ class Encoder:
             raise ClientError(
                 f"the schema {text} has rules, such as encryption, which kbroker does not run. Use your own serializer"
             )
-        return cls(part, text.strip(), known, id, name.message)
+        return cls(part, text.strip(), known, id, name.message, catalog, topic)
 
-    def encoded(self, record: Record, decoded_as: str = "", to_convert: str = "") -> Record:
+    def encoded(
+        self,
+        record: Record,
+        decoded_as: str = "",
+        to_convert: str = "",
+        origin: Origin | None = None,
+        to_accept: str = "",
+    ) -> Record:
         """Return the record with its key or value encoded, and without an earlier schema id header. A null stays null.
 
         `decoded_as` is the `Decoded.type_name` that the result must keep. If it cannot, the error ends with the advice
-        `to_convert`.
+        `to_convert`. With `origin`, each field must also keep its value, or the error ends with `to_accept`. The first
+        record of an origin may raise `frames.NotFetched`.
         """
         data, header_name = getattr(record, self.part), frames.HEADERS[self.part]
         if data is None:
             return record
+        conversion = origin and self._conversion_from(origin, to_convert, to_accept)
         seconds = seconds_allowed(len(data))
         try:
             with _limited(seconds):
                 content, indexes = self._known.codec.encode(
-                    decode_text(data), self._message, decoded_as=decoded_as
+                    decode_text(data), self._message, decoded_as=decoded_as, original=conversion
                 )
         except TypeMismatch as error:
             raise NotEncodable(self.part, self._goal, f"{error}. {to_convert}") from None
+        except NotExact as error:
+            assert origin is not None
+            words = f"{error}. Specify the record's original schema (id {origin.schema_id} in the source's registry)"
+            raise NotEncodable(self.part, self._goal, f"{words}. {to_accept}") from None
         except BadData as error:
             raise NotEncodable(self.part, self._goal, str(error)) from None
         except ValueError as error:
@@ -85,6 +113,34 @@ class Encoder:
         if self.part == "key":
             return record._replace(key=content, headers=headers)
         return record._replace(value=content, headers=headers)
+
+    def _conversion_from(self, origin: Origin, to_convert: str, to_accept: str) -> object:
+        if origin not in self._conversions:
+            format, own = origin.fingerprint.partition(":")[0], self._known.stored.type.lower()
+            if format != own:
+                words = f"it was decoded from {format}, but the schema is {own}. {to_convert}"
+                raise NotEncodable(self.part, self._goal, words)
+            if origin.fingerprint != self._known.fingerprint(origin.type_name):
+                raise frames.NotFetched(partial(self._compare, origin))
+            self._conversions[origin] = None
+        if isinstance(conversion := self._conversions[origin], ClientError):
+            words = (
+                f"it was decoded with another schema, which is needed to convert its fields, but {conversion}. "
+                f"Register that schema (id {origin.schema_id} in the source's registry) in this registry, and "
+                f"specify it. {to_accept}"
+            )
+            raise NotEncodable(self.part, self._goal, words)
+        return conversion
+
+    async def _compare(self, origin: Origin) -> None:
+        try:
+            original = await originals.find(self._catalog, origin, self._known.stored, self._subject)
+        except ClientError as error:
+            self._conversions[origin] = error
+        else:
+            self._conversions[origin] = self._known.codec.conversion_from(original.codec, origin.type_name)
+        finally:
+            self._catalog.registry.close()  # no request may follow for a long time
 
 
 @contextmanager

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from kbroker.schemas.data.codec import BadData, Codec, Encoded, Readable, TypeMismatch
+from kbroker.schemas.data.codec import BadData, Codec, Encoded, NotExact, Readable, TypeMismatch
 from kbroker.schemas.model import AVRO, PROTOBUF, Schema
 
-__all__ = ["BadData", "Codec", "Encoded", "Readable", "TypeMismatch", "codec_of"]
+__all__ = ["BadData", "Codec", "Encoded", "NotExact", "Readable", "TypeMismatch", "codec_of"]
 
 
 def codec_of(schema: Schema) -> Codec:

@@ -7,10 +7,11 @@ from decimal import Decimal
 from typing import Any
 
 from kbroker.schemas.avro.types import Type
-from kbroker.schemas.data import avro_writing
+from kbroker.schemas.data import avro_evolution, avro_writing
 from kbroker.schemas.data.avro_reading import AvroReader
 from kbroker.schemas.data.avro_types import logical_of
 from kbroker.schemas.data.codec import BadData, Encoded, Readable, parsed, zigzag
+from kbroker.schemas.data.conversion import fingerprint_of
 from kbroker.schemas.errors import SchemaTooLarge
 
 
@@ -33,11 +34,28 @@ class AvroCodec:
             self._reader.type_of(data),
         )
 
-    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
+    def fingerprint(self, type_name: str) -> str:
+        """Return the hash of a type, which is the same whether the type is the whole schema or a branch of it."""
+        found = self._type(type_name)
+        return fingerprint_of(found and avro_evolution.outline_of(found))
+
+    def conversion_from(self, original: AvroCodec, type_name: str) -> Type | None:
+        """Return the original type if its JSON must be converted."""
+        old, new = original._type(type_name), self._type(type_name)
+        return old if old and (new is None or avro_evolution.needs_conversion(old, new)) else None
+
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "", original: Any = None) -> Encoded:
         """Encode JSON text as Avro. If the whole schema is "string", unquoted text is accepted as the string itself."""
-        value = _string_in(text) if self._schema.kind == "string" else parsed(text, Decimal)
-        data = avro_writing.bytes_of(self._schema, value, len(text), decoded_as)
-        return Encoded(value.encode("latin-1") if self._is_raw else data)
+        is_text = self._schema.kind == "string" and original is None
+        value = _string_in(text) if is_text else parsed(text, Decimal)
+        data = avro_writing.bytes_of(self._schema, value, len(text), decoded_as, original)
+        if self._is_raw:  # the length prefix ends with the first byte below 0x80
+            data = data[next(at for at, byte in enumerate(data, 1) if byte < 0x80) :]
+        return Encoded(data)
+
+    def _type(self, name: str) -> Type | None:
+        types = self._schema.inner if self._schema.kind == "union" else [self._schema]
+        return next((each for each in types if each.label == name), None)
 
 
 def _string_in(text: str) -> Any:

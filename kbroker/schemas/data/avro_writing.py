@@ -10,6 +10,7 @@ from decimal import Decimal
 from typing import Any
 
 from kbroker.schemas.avro.types import NO_DEFAULT, PRIMITIVES, Field, Type
+from kbroker.schemas.data.avro_evolution import branch_for, name_of, rule_of
 from kbroker.schemas.data.avro_types import (
     fallback_kind_of,
     is_uuid_string,
@@ -23,6 +24,7 @@ from kbroker.schemas.data.codec import (
     NOT_FINITE,
     TOO_DEEP,
     BadData,
+    NotExact,
     TypeMismatch,
     quoted,
     short,
@@ -63,20 +65,32 @@ class _Ambiguous(_Mismatch):
     """A value matches several branches of a union, so trying other branches further out would not help."""
 
 
-def bytes_of(schema: Type, value: Any, characters: int, decoded_as: str = "") -> bytes:
+class _Changed(_Mismatch):
+    """A value cannot be converted from the type that decoded it."""
+
+    def __init__(self, original: Type, target: Type) -> None:
+        names = map(name_of, target.inner if target.kind == "union" else [target])
+        super().__init__(f"from {name_of(original)} to {' or '.join(names)}")
+
+
+def bytes_of(
+    schema: Type, value: Any, characters: int, decoded_as: str = "", original: Type | None = None
+) -> bytes:
     """Encode a parsed JSON value, whose non-integer numbers are Decimals, as Avro.
 
     `characters` is the length of the JSON text, and determines how much work the encoder may do. `decoded_as` is as
-    in `Codec.encode`.
+    in `Codec.encode`, and `original` is the type of that name, if the value must be converted from it.
     """
     writer = _Writer(STEPS_MIN + STEPS_PER_CHARACTER * characters, may_guess=not decoded_as)
     try:
         if decoded_as:
-            writer.write_as(decoded_as, schema, value)
+            writer.write_as(decoded_as, schema, value, original)
         else:
             writer.write(schema, value)
     except _Mismatch as error:
         path = "".join(reversed(error.path)).lstrip(".")
+        if isinstance(error, _Changed):
+            raise NotExact(path, str(error)) from None
         near = difflib.get_close_matches(error.unknown, error.missing, n=1)
         reason = f"{error}: did you mean {near[0]}?" if near else str(error)
         raise BadData(f"{short(path, 200)}: {reason}" if path else reason) from None
@@ -97,7 +111,7 @@ class _Writer:
         # branches.
         self._is_default = False
 
-    def write_as(self, name: str, schema: Type, value: Any) -> None:
+    def write_as(self, name: str, schema: Type, value: Any, original: Type | None) -> None:
         """Write a value as the type `name`, which must be the schema itself or one of its branches."""
         is_union = schema.kind == "union"
         types = schema.inner if is_union else [schema]
@@ -112,33 +126,81 @@ class _Writer:
             if key == name and (not is_field or (is_union and named_branches(schema)[types.index(found[0])])):
                 value = value[key]  # the decoder has wrapped the value in its name
             elif is_union and not is_field and any(each.label == key for each in types):
-                found = []  # the user has named another branch
+                found, original = [], None  # the user has named another branch
         if found and is_union:
             self._long(types.index(found[0]))
         # An unnamed type that is not found may have been promoted, as from int to long.
-        self.write(found[0] if found else schema, value)
+        self.write(found[0] if found else schema, value, original)
 
-    def write(self, schema: Type, value: Any) -> None:
+    def write(self, schema: Type, value: Any, original: Type | None = None) -> None:
+        """Write a value. `original` is the type that decoded the value, if it may have to be converted."""
         self._steps_left -= 1
         if self._steps_left < 0:
             raise BadData(
                 "matching it to the schema takes too many attempts. Specify the union branches, as in "
                 '{"shop.Order": {...}}'
             )
+        if original is not None:
+            schema, value, original = self._converted(schema, value, original)
         kind = schema.kind
         if kind == "union":
             self._union(schema, value)
         elif kind == "record" and isinstance(value, dict):
-            self._record(schema, value)
+            self._record(schema, value, original)
         elif kind == "array" and isinstance(value, list):
-            self._items(schema.inner[0], enumerate(value), len(value))
+            self._items(schema.inner[0], enumerate(value), len(value), original and original.inner[0])
         elif kind == "map" and isinstance(value, dict):
-            self._items(schema.inner[0], value.items(), len(value))
+            self._items(schema.inner[0], value.items(), len(value), original and original.inner[0])
         else:
             try:
                 self._scalar(schema, value)
             except (ValueError, TypeError, OverflowError):
                 raise _Mismatch(f"{_shown(value)} is not {_expected(schema)}") from None
+
+    def _converted(self, schema: Type, value: Any, original: Type) -> tuple[Type, Any, Type | None]:
+        """Return the arguments of `write` after the conversion from `original`. For a union, write the branch's index.
+
+        A value that the original type cannot have printed was edited for the new schema, and is not converted.
+        """
+        content = value
+        if original.kind == "union":
+            if (branch := self._printed_branch(original, value)) is None:
+                return schema, value, None
+            original, content = branch
+        elif schema.kind == "union" and isinstance(value, dict) and len(value) == 1:
+            (key,) = value
+            if not _may_have(original, key) and any(each.label == key for each in schema.inner):
+                if key != original.label:
+                    return schema, value, None
+                content = value[key]
+        if not _may_print(original, content):
+            return schema, value, None
+        if schema.kind == "union":
+            if (index := branch_for(original, schema)) is None:
+                raise _Changed(original, schema)
+            self._long(index)
+            schema = schema.inner[index]
+        rule = rule_of(original, schema)
+        try:
+            return schema, rule(content) if rule else content, original
+        except (ValueError, OverflowError):
+            raise _Changed(original, schema) from None
+
+    def _printed_branch(self, union: Type, value: Any) -> tuple[Type, Any] | None:
+        """Return the branch for which the decoder prints a value, and the unwrapped value. None if it is unclear."""
+        found = [
+            (union.inner[index], content, is_likely)
+            for index, content, is_likely in self._attempts(union.inner, value)
+            if _may_print(union.inner[index], content)
+        ]
+        if not found:
+            return None
+        (branch, content, _), *others = found
+        has_rival = content is value and any(
+            is_likely and (each is value or fallback_kind_of(rival) == _KINDS[type(each)])
+            for rival, each, is_likely in others
+        )
+        return None if has_rival else (branch, content)
 
     def _scalar(self, schema: Type, value: Any) -> None:
         kind, logical = schema.kind, None if self._is_default else logical_of(schema)
@@ -166,7 +228,7 @@ class _Writer:
         else:
             raise TypeError
 
-    def _record(self, schema: Type, value: dict[str, Any]) -> None:
+    def _record(self, schema: Type, value: dict[str, Any], original: Type | None) -> None:
         names = schema.fields.keys()
         for name in value:
             if name not in names and not self._is_default:
@@ -174,7 +236,8 @@ class _Writer:
                 raise _Mismatch(f"{schema.name} has no field {short(name)!r}", short(name), missing)
         for field in schema.fields.values():
             if field.name in value:
-                self._inside(f".{field.name}", field.type, value[field.name])
+                before = original.fields.get(field.name) if original else None
+                self._inside(f".{field.name}", field.type, value[field.name], before.type if before else None)
             elif field.default is not NO_DEFAULT:
                 self._default(field)
             elif field.type.kind == "union" and any(each.kind == "null" for each in field.type.inner):
@@ -191,13 +254,15 @@ class _Writer:
         finally:
             self._is_default = before
 
-    def _items(self, schema: Type, items: Iterable[tuple[int | str, Any]], count: int) -> None:
+    def _items(
+        self, schema: Type, items: Iterable[tuple[int | str, Any]], count: int, original: Type | None
+    ) -> None:
         if count:
             self._long(count)
         for place, value in items:
             if isinstance(place, str):
                 self._key(place)
-            self._inside(f".{place}" if isinstance(place, str) else f"[{place}]", schema, value)
+            self._inside(f".{place}" if isinstance(place, str) else f"[{place}]", schema, value, original)
         self._long(0)
 
     def _key(self, key: str) -> None:
@@ -206,9 +271,9 @@ class _Writer:
         except UnicodeError:
             raise _Mismatch(f"the key {short(key)!a} contains an unpaired surrogate") from None
 
-    def _inside(self, step: str, schema: Type, value: Any) -> None:
+    def _inside(self, step: str, schema: Type, value: Any, original: Type | None) -> None:
         try:
-            self.write(schema, value)
+            self.write(schema, value, original)
         except _Mismatch as error:
             error.path.append(step)
             raise
@@ -287,6 +352,13 @@ class _Writer:
 def _may_have(schema: Type, key: str) -> bool:
     """Return whether a JSON object of this type can have a key."""
     return schema.kind == "map" or key in schema.fields
+
+
+def _may_print(schema: Type, value: Any) -> bool:
+    """Return whether the decoder prints values of this JSON type for a type that is not a union."""
+    if isinstance(value, str) and schema.kind in ("float", "double"):
+        return value in NOT_FINITE
+    return _KINDS[type(value)] in (kind_of(schema), fallback_kind_of(schema))
 
 
 def _check_readable(schema: Type, stored: Any) -> None:

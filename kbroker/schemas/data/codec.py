@@ -41,11 +41,21 @@ class TypeMismatch(BadData):
         super().__init__(f"its type is {short(decoded_as, 200)}, but {short(but, 300)}")
 
 
+class NotExact(BadData):
+    """A field has changed since the data was decoded, and cannot have the same value in the new schema."""
+
+    def __init__(self, path: str, change: str) -> None:
+        field = f"the field {short(path, 200)}" if path else "its type"
+        super().__init__(
+            f"{field} has changed {short(change, 300)}, and the value cannot be converted exactly"
+        )
+
+
 class Readable(NamedTuple):
     """A decoded key or value, as UTF-8 JSON."""
 
     json: bytes
-    # The full name of the Protobuf message, the Avro type or top-level union branch, or the title of the JSON Schema.
+    # The full name of the Protobuf message, the Avro type or top-level union branch, or the JSON Schema's title or $id.
     type_name: str = ""
     left_out: str = ""  # a note for the user if some of the data is missing from the JSON
 
@@ -62,16 +72,25 @@ class Encoded(NamedTuple):
 
 
 class Codec(Protocol):
-    """Converts the data of one schema to and from JSON. Both methods raise only BadData."""
+    """Converts the data of one schema to and from JSON. The methods raise only BadData."""
 
     def decode(self, data: bytes) -> Readable:
         """Decode the bytes that follow the schema id in a key or value."""
 
-    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "", original: Any = None) -> Encoded:
         """Encode JSON text. For Protobuf, `message` names the message type, and defaults to the first in the schema.
 
         `decoded_as` is the `type_name` of the `Readable` that the text came from, possibly of another schema. The result
-        then has that type, and no union branch is guessed.
+        then has that type, and no union branch is guessed. `original` is a result of `conversion_from`.
+        """
+
+    def fingerprint(self, type_name: str) -> str:
+        """Return a hash that is equal for two schemas only if the JSON of a type means the same in both."""
+
+    def conversion_from(self, original: Any, type_name: str) -> Any:
+        """Compare this codec with the codec of the same format that decoded a type.
+
+        Return the argument `original` for `encode`, which is None if the JSON needs no conversion.
         """
 
 

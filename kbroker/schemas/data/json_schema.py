@@ -32,19 +32,32 @@ class JsonCodec:
         self._validator = validator
         # Confluent's serializers use the title as the record's name. A schema with alternatives has several types.
         schema = validator.schema if isinstance(validator.schema, dict) else {}
-        title = None if schema.keys() & {"oneOf", "anyOf"} else schema.get("title")
-        self._title = title if isinstance(title, str) and title.isprintable() else ""
+        # Without a title, the type is named by its $id, which draft 4 calls id.
+        keywords = () if schema.keys() & {"oneOf", "anyOf"} else ("title", "$id", "id")
+        self._names = {
+            keyword: name
+            for keyword in keywords
+            if isinstance(name := schema.get(keyword), str) and name and name.isprintable()
+        }
 
     def decode(self, data: bytes) -> Readable:
         """Return the data without validating it, so that a record that violates its schema can still be displayed."""
-        return Readable(data, self._title)
+        return Readable(data, next(iter(self._names.values()), ""))
 
-    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
+    def fingerprint(self, type_name: str) -> str:
+        """Return an empty string, because the data means the same in every JSON Schema."""
+        return ""
+
+    def conversion_from(self, original: JsonCodec, type_name: str) -> None:
+        """Return None, because the data keeps its bytes."""
+
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "", original: Any = None) -> Encoded:
         """Validate JSON text against the schema, and return the text as UTF-8."""
         from jsonschema.exceptions import best_match
 
-        if decoded_as and self._title not in ("", decoded_as):
-            raise TypeMismatch(decoded_as, f"the schema has the title {self._title}")
+        if decoded_as and self._names and decoded_as not in self._names.values():
+            keyword, name = next(iter(self._names.items()))
+            raise TypeMismatch(decoded_as, f"the schema has the {keyword} {name}")
         value = parsed(text, ExactFloat, ExactInt, _refuse)
         try:
             with ecma_patterns(seconds_allowed(len(text))):

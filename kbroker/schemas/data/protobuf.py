@@ -9,6 +9,7 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, EncodeError
 
+from kbroker.schemas.data import protobuf_evolution
 from kbroker.schemas.data.codec import (
     TOO_DEEP,
     BadData,
@@ -20,6 +21,7 @@ from kbroker.schemas.data.codec import (
     values_allowed,
     zigzag,
 )
+from kbroker.schemas.data.conversion import fingerprint_of
 from kbroker.schemas.data.protobuf_json import WELL_KNOWN, WRAPPERS, json_of
 from kbroker.schemas.numbers import ExactFloat
 
@@ -63,7 +65,17 @@ class ProtobufCodec:
             raise BadData(TOO_DEEP) from None
         return Readable(text, descriptor.full_name, left_out)
 
-    def encode(self, text: str, message: str = "", *, decoded_as: str = "") -> Encoded:
+    def fingerprint(self, type_name: str) -> str:
+        """Return the hash of a message and of the types that it uses."""
+        message = self._message(type_name)
+        return fingerprint_of(message and protobuf_evolution.outline_of(message))
+
+    def conversion_from(self, original: ProtobufCodec, type_name: str) -> Any:
+        """Return the descriptor of the original message if its JSON must be converted."""
+        old, new = original._message(type_name), self._message(type_name)
+        return old if old and new and protobuf_evolution.needs_conversion(old, new) else None
+
+    def encode(self, text: str, message: str = "", *, decoded_as: str = "", original: Any = None) -> Encoded:
         """Encode JSON text as Protobuf. Field names may be spelled as in the .proto file or in camel case."""
         if decoded_as and decoded_as not in self._indexes:
             raise TypeMismatch(decoded_as, f"the schema has only {', '.join(self._indexes) or 'other types'}")
@@ -77,6 +89,8 @@ class ProtobufCodec:
         is_renamed_wrapper = descriptor.full_name in WRAPPERS and descriptor.file.name != _WRAPPERS_FILE
         if is_renamed_wrapper and not isinstance(value, dict):
             value = {"value": value}
+        if original is not None:
+            value = protobuf_evolution.converted(original, descriptor, value)
         built = message_factory.GetMessageClass(descriptor)()
         try:
             json_format.ParseDict(value, built, descriptor_pool=self._file.pool)
@@ -94,6 +108,9 @@ class ProtobufCodec:
         ) as error:
             raise BadData(short(" ".join(str(error).split()).rstrip("."), MESSAGE_CHARACTERS_MAX)) from None
         return Encoded(data, b"\0" if indexes == (0,) else b"".join(map(zigzag, (len(indexes), *indexes))))
+
+    def _message(self, name: str) -> Any:
+        return self._by_indexes[self._indexes[name]] if name in self._indexes else None
 
     def _indexes_of(self, message: str) -> tuple[int, ...]:
         for name in (message, f"{self._file.package}.{message}"):

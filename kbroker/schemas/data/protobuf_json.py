@@ -164,17 +164,23 @@ def _fields_of(descriptor: Any) -> list[_Field]:
     return [_field_of(field) for field in descriptor.fields]
 
 
-def _field_of(field: Any) -> _Field:
-    inner = field.message_type
-    is_map = inner is not None and inner.GetOptions().map_entry
+def shape_of(field: Any) -> str:
+    """Return "one" for the descriptor of a singular field, and otherwise "list" or "map"."""
+    if field.message_type is not None and field.message_type.GetOptions().map_entry:
+        return "map"
     # Protobuf 7 has only `is_repeated`, and releases before 6.32 have only `label`.
     is_list = field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+    return "list" if is_list else "one"
+
+
+def _field_of(field: Any) -> _Field:
+    shape = shape_of(field)
     return _Field(
         field.name,
         f"{quoted(field.name)}:",
         field.has_presence,
-        "map" if is_map else "list" if is_list else "one",
-        _printer_of(inner.fields_by_name["value"] if is_map else field),
+        shape,
+        _printer_of(field.message_type.fields_by_name["value"] if shape == "map" else field),
     )
 
 
