@@ -22,7 +22,7 @@ from kbroker.client.errors import SENTENCES, Cause, ClientError, LoginRefused, R
 from kbroker.config.units import amount_text, unit_of
 from kbroker.console import display, record_display
 from kbroker.console.once import run_once
-from kbroker.console.page import Console, Missing, Page, Purpose, status_of
+from kbroker.console.page import Console, Leaderless, Missing, Page, Purpose, status_of
 from kbroker.console.pages import (
     brokers,
     clients,
@@ -39,9 +39,10 @@ from kbroker.console.pages import (
     topics,
 )
 from kbroker.console.static_files import static_routes
+from kbroker.console.submissions import Check
 from kbroker.console.tables import breakable
 from kbroker.console.visitors import same
-from kbroker.errors import KafkaError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.sizes import counted
 from kbroker.web.guard import Guard, Offence
 
@@ -96,7 +97,7 @@ PAGES = [
         "/topics/{name}/send",
         forwarding.send,
         Use.CHANGE,
-        replace(_COPY, derived=("at", "end", "to", "count")),
+        replace(_COPY, derived=forwarding.DERIVED),
     ),
     Row("/topics/{name}/produce", producing.produce, Use.CHANGE, Purpose("produce")),
     Row("/topics/{name}/partitions", topics.partitions, Use.READ, Purpose("topic describe")),
@@ -198,7 +199,17 @@ async def _answer(page: Page, row: Row) -> Response:
     if (refusal := await _guarded(page, partial(_admit, page, row.use))) is not None:
         return refusal
     run = partial(_guarded, page, partial(_handle, page, row))
-    return await (run_once(page, run) if page.is_post and row.use is Use.CHANGE else run())
+    if not (page.is_post and row.use is Use.CHANGE):
+        return await run()
+    return await run_once(page, run, lambda check: _guarded(page, partial(_is_in_effect, page, check)))
+
+
+async def _is_in_effect(page: Page, check: Check) -> bool:
+    async with page.console.clusters.of(page.visitor) as page.cluster:
+        try:
+            return await check(page.cluster)
+        except KafkaError as error:
+            return status_of(error) != 404
 
 
 async def _guarded(page: Page, step: Callable[[], Awaitable[T]]) -> T | Response:
@@ -233,8 +244,16 @@ def _failure(page: Page, error: KafkaError | ClientError) -> Response:
     ):
         message = error.message or SENTENCES[error.code]
         return page.render("error.html", status=403, title=_TITLES[403], message=message, grant=grant)
-    title = "The schema registry cannot be used" if isinstance(error, RegistryDown) else None
-    return _error(page, status_of(error), page.with_doubt(page.explain(error), error), title)
+    return _error(page, status_of(error), page.with_doubt(page.explain(error), error), _title_of(error))
+
+
+def _title_of(error: KafkaError | ClientError) -> str | None:
+    """Return the heading for an error that the heading of its status would misdescribe."""
+    if isinstance(error, Leaderless) or (
+        isinstance(error, KafkaError) and error.code is ErrorCode.LEADER_NOT_AVAILABLE
+    ):
+        return "A partition is unavailable"
+    return "The schema registry cannot be used" if isinstance(error, RegistryDown) else None
 
 
 async def _admit(page: Page, use: Use) -> Response | None:

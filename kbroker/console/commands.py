@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from kbroker.client.commands import ClusterCommands
+from kbroker.client.commands import ADMIN_FILE, ClusterCommands
 from kbroker.client.record_json import document
 from kbroker.client.schemas.settings import INHERIT, RegistrySettings
 from kbroker.client.settings import ClientSettings
@@ -42,9 +42,10 @@ class Commands:
         self._login = [word for pair in files.items() for word in pair]
         if user and mechanism:
             self._login += ["--sasl-user", user, "--sasl-mechanism", mechanism]
-        self._cluster = ["-b", ",".join(map(str, settings.bootstrap)), *["--tls"] * settings.tls]
-        self._authority = ["--ca", files["--ca"]] if "--ca" in files else []
-        self._connection = [*self._cluster, *self._login]
+        servers = ["-b", ",".join(map(str, settings.bootstrap))]
+        self._connection = [*servers, *["--tls"] * settings.tls, *self._login]
+        # An administrator's own properties file has both the login and the TLS settings.
+        self._administrator = [*servers, *["--command-config", ADMIN_FILE] * bool(settings.tls or mechanism)]
         if settings.profile and not is_shared and user == (settings.sasl and settings.sasl.user):
             self._connection = self._login = ["--profile", settings.profile]
             self._inherits_login = False
@@ -62,7 +63,7 @@ class Commands:
     @property
     def for_messages(self) -> ClusterCommands:
         """A builder for the commands that the client's warning messages suggest to this user."""
-        return ClusterCommands(tuple(self._connection), (*self._cluster, *self._authority))
+        return ClusterCommands(tuple(self._connection), tuple(self._administrator))
 
     def of_registry(self, verb: str, *names: str) -> str:
         """Return the command line for a subcommand that contacts only the schema registry."""

@@ -37,7 +37,7 @@ from kbroker.console.commands import Commands
 from kbroker.console.display import sentence
 from kbroker.console.memory import Observations
 from kbroker.console.site import Site
-from kbroker.console.submissions import Done, Repeat, Submissions, attempts_in, digest_of, request_in
+from kbroker.console.submissions import FOLLOWS, Check, Done, Repeat, Submissions, digest_of, request_in
 from kbroker.console.visitors import Notice, Visitor, Visitors
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
@@ -66,6 +66,10 @@ _RETRIABLE_REJECTIONS = (
 
 class Missing(ClientError):
     """The requested topic, group or other resource does not exist. Results in status 404."""
+
+
+class Leaderless(Unreachable):
+    """A partition that the page needs has no reachable leader, although other brokers respond."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +132,11 @@ class Page:
         self.changes = Changes(
             console.clusters.settings.changes.read_only_by
         )  # the requests that a form has sent
+        # What `run_once` remembers about the change that a form makes. See `Change`.
         self.result: Done | None = None
+        self.change_id = secrets.token_hex(8) if self.is_post else ""
+        self.in_effect: Check | None = None
+        self.is_unfinished = False
         self._problem: KafkaError | ClientError | None = None
         self._is_rejected = False
         self._topic_ids: dict[str, str] = {}
@@ -323,9 +331,13 @@ class Page:
             back=back,
         )
 
-    def done(self, target: str, sentence: str, command: str) -> Response:
-        """Redirect to `target` after a successful change, and show `sentence` and the equivalent CLI command there."""
+    def done(self, target: str, sentence: str, command: str, in_effect: Check | None = None) -> Response:
+        """Redirect to `target` after a successful change, and show `sentence` and the equivalent CLI command there.
+
+        Pass `in_effect` if something else can undo the change, so that the user can then make it again.
+        """
         self.console.clusters.memory.note_change()
+        self.in_effect = in_effect
         self.result = Done(target, sentence, command)
         return self.redirect(target, notice=self.visitor.keep_notice(Notice(sentence, command)))
 
@@ -379,17 +391,22 @@ class Page:
         return digest_of(self.visitor.cookie, self._cookie("browser"))
 
     @property
-    def attempts(self) -> list[str]:
-        """The digest of the submitted form, after those of the attempts that it continues."""
+    def digest(self) -> str:
+        """The digest of what the submitted form asks for."""
         place = self.request.scope["path"], self.request.query_params.get("name")
-        asked = request_in(self.fields, self._purpose.derived)
-        return attempts_in(self.fields, digest_of(self.console.clusters.named.id, place, asked))
+        return digest_of(
+            self.console.clusters.named.id, place, request_in(self.fields, self._purpose.derived)
+        )
 
     @property
-    def repeat(self) -> Repeat | None:
-        """The form that makes the browser's latest change again, if a repeat of that change was held back."""
-        latest = self.console.submissions.latest(self.browser)
-        return latest.repeat if latest else None
+    def follows(self) -> str:
+        """The id of the change that this request continues or deliberately repeats, or ""."""
+        return self.fields.get(FOLLOWS, "")
+
+    def repeat_of(self, change_id: str) -> Repeat | None:
+        """Return the form that makes one of the browser's changes again, if a repeat of that change was held back."""
+        changes = self.console.submissions.changes_of(self.browser)
+        return next((each.repeat for each in changes if each.id == change_id), None)
 
     @property
     def may_have_changed(self) -> bool:
@@ -403,11 +420,6 @@ class Page:
     def note_no_change(self) -> None:
         """Record that the brokers rejected everything, for a handler that renders its own page about the failure."""
         self._is_rejected = True
-
-    @property
-    def continued(self) -> str:
-        """The value of `CONTINUES` for a form that continues this failed request."""
-        return " ".join(self.attempts)
 
     # Explaining errors
 

@@ -1,36 +1,43 @@
-"""`Submissions` remembers each browser's latest change, so that a form takes effect only once.
+"""`Submissions` remembers each browser's latest change and its unfinished ones, so that a form takes effect only once.
 
 A double click, a reload, Back and a second tab all submit the same form again. A one-time token in the form would not
 catch the last two, because they fetch the form again. So a submission is identified by a digest of what it asks for,
-and is held back if the browser's latest change has the same digest. Earlier changes are forgotten, so that a user can
-set a value, change it and set it back.
+and is held back if a remembered change has the same digest. Earlier changes are forgotten, so that a user can set a
+value, change it and set it back.
 
 - A submission waits while an identical one is running, and then sees its outcome.
 - A submission that is known to have changed nothing is not remembered. One that failed with a partial or an unknown
   outcome is, together with its page.
-- "Do it again" submits the fields with `AGAIN`, which holds the id of the change that it repeats. The new change gets a
-  new id, so a second click on that button is held back too.
-- A form that continues a failed change lists the digests of the earlier attempts in `CONTINUES`. They count as the same
-  change, so going Back from the result does not start over.
+- Every form has the time at which it was opened, in `OPENED`. One that was opened before the change is always held back.
+  One that was opened later may come from Back or may be meant. It takes effect if the change has been undone since
+  (see `effects.py`), or if it was opened more than `HOLD_MS` after a change that is not unfinished.
+- A form that deliberately comes after a change has that change's id in `FOLLOWS`, and is not held back. These forms are
+  "Do it again", and the next step of an unfinished change. The new change replaces the old one and gets a new id, so a
+  second click is held back, and so is every earlier step.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-import secrets
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
 from sys import getsizeof
 
-AGAIN, CONTINUES = "again", "continues"
+from kbroker.client.cluster import Cluster
+
+FOLLOWS, OPENED = "follows", "opened"
 # The fields that do not say what a form asks for. `facts` holds the state that a confirmation showed.
-_INCIDENTAL = ("form_token", "facts", AGAIN)
+_INCIDENTAL = ("form_token", "facts", FOLLOWS, OPENED)
+HOLD_MS = 10 * 60_000
 # Above either limit, the changes of the browsers that have been idle the longest are forgotten. The second limit counts
 # the pages of failed changes, and the fields that are kept for "Do it again".
 BROWSERS_MAX, KEPT_BYTES_MAX = 2000, 32 << 20
-ATTEMPTS_MAX = 50  # the number of earlier attempts that a form in `CONTINUES` stays linked to
+UNFINISHED_MAX = 5  # the number of unfinished changes that are kept for a browser, besides its latest change
+DIGESTS_MAX = 50  # the number of digests that the steps of one change can have
+
+Check = Callable[[Cluster], Awaitable[bool]]  # returns whether a change is still in effect
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,17 +67,22 @@ class Repeat:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A browser's latest change."""
+    """A change that a browser has made, as of its latest step."""
 
-    digests: Collection[str]
+    digests: tuple[str, ...]
     time_ms: int
     outcome: Done | Failed
-    id: str = field(default_factory=lambda: secrets.token_hex(8))
+    id: str
+    in_effect: Check | None = None
+    is_unfinished: bool = False  # whether its outcome leads to a form with the next step
     repeat: Repeat | None = None
 
-    def is_repeated_by(self, digest: str, fields: Mapping[str, str]) -> bool:
-        """Return whether a submission asks for this change again, other than through its "Do it again" button."""
-        return digest in self.digests and fields.get(AGAIN) != self.id
+    def precedes(self, fields: Mapping[str, str], by_ms: int = 0) -> bool:
+        """Return whether a form was opened more than `by_ms` after this change."""
+        try:
+            return int(fields.get(OPENED, "")) > self.time_ms + by_ms
+        except ValueError:
+            return False
 
     @property
     def size_bytes(self) -> int:
@@ -85,10 +97,10 @@ class Change:
 
 
 class Submissions:
-    """The latest change of each browser, and the submissions that are running."""
+    """The remembered changes of each browser, and the submissions that are running."""
 
     def __init__(self) -> None:
-        self._latest: dict[str, Change] = {}  # the least recently used first
+        self._changes: dict[str, list[Change]] = {}  # the least recently used browser first
         self._size_bytes = 0
         self._running: dict[tuple[str, str], asyncio.Event] = {}
 
@@ -104,22 +116,43 @@ class Submissions:
         finally:
             self._running.pop(key).set()
 
-    def latest(self, browser: str) -> Change | None:
-        return self._latest.get(browser)
+    def changes_of(self, browser: str) -> list[Change]:
+        """Return the browser's unfinished changes, followed by its latest change."""
+        return self._changes.get(browser, [])
 
-    def remember(self, browser: str, change: Change) -> None:
-        """Replace the browser's latest change."""
+    def repeated_by(self, browser: str, digest: str, fields: Mapping[str, str]) -> Change | None:
+        """Return the change that a submission repeats, unless the form follows that change or is much newer."""
+        for change in reversed(self.changes_of(browser)):
+            if digest in change.digests:
+                has_expired = not change.is_unfinished and change.precedes(fields, HOLD_MS)
+                return None if has_expired or fields.get(FOLLOWS) == change.id else change
+        return None
+
+    def remember(self, browser: str, change: Change, follows: str = "") -> None:
+        """Make `change` the browser's latest change. It takes over the digests of the change whose id is `follows`."""
+        earlier = self.changes_of(browser)
+        inherited = [digest for each in earlier if each.id == follows for digest in each.digests]
+        digests = tuple(dict.fromkeys([*change.digests, *inherited]))[:DIGESTS_MAX]
+        unfinished = [
+            each for each in earlier if each.is_unfinished and set(digests).isdisjoint(each.digests)
+        ]
+        self._keep(browser, [*unfinished[-UNFINISHED_MAX:], replace(change, digests=digests)])
+
+    def update(self, browser: str, change: Change) -> None:
+        """Replace the remembered change that has the same id, if there still is one."""
+        self._keep(browser, [change if each.id == change.id else each for each in self.changes_of(browser)])
+
+    def _keep(self, browser: str, changes: list[Change]) -> None:
         self._forget(browser)
-        self._latest[browser] = change
-        self._size_bytes += change.size_bytes
-        while len(self._latest) > BROWSERS_MAX or (
-            self._size_bytes > KEPT_BYTES_MAX and len(self._latest) > 1
+        self._changes[browser] = changes
+        self._size_bytes += sum(each.size_bytes for each in changes)
+        while len(self._changes) > BROWSERS_MAX or (
+            self._size_bytes > KEPT_BYTES_MAX and len(self._changes) > 1
         ):
-            self._forget(next(iter(self._latest)))
+            self._forget(next(iter(self._changes)))
 
     def _forget(self, browser: str) -> None:
-        if change := self._latest.pop(browser, None):
-            self._size_bytes -= change.size_bytes
+        self._size_bytes -= sum(each.size_bytes for each in self._changes.pop(browser, []))
 
 
 def digest_of(*parts: object) -> str:
@@ -132,8 +165,3 @@ def request_in(fields: Mapping[str, str], derived: Collection[str]) -> list[tupl
     return sorted(
         (name, value) for name, value in fields.items() if value and name not in (*_INCIDENTAL, *derived)
     )
-
-
-def attempts_in(fields: Mapping[str, str], digest: str) -> list[str]:
-    """Return the digests of the attempts that a submission continues, followed by its own `digest`."""
-    return [*fields.get(CONTINUES, "").split()[-ATTEMPTS_MAX:], digest]

@@ -20,12 +20,20 @@ LOGINS_MAX, LOGINS_OF_A_USER_MAX = 500, 10
 NOTICES_MAX = 20
 
 
+class Earlier(NamedTuple):
+    """The change that a form repeated, if that form was held back."""
+
+    id: str
+    time_ms: int
+    is_unfinished: bool
+
+
 class Notice(NamedTuple):
     """The message that is shown after a change, with the equivalent CLI command."""
 
     sentence: str
     command: str
-    first_ms: int | None = None  # for a form that was held back, the time at which the change was made
+    first: Earlier | None = None
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)

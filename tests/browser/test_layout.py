@@ -24,6 +24,17 @@ def test_nothing_on_a_phone_needs_scrolling_sideways(open_page, running, peer, p
         assert [] == page.locator("body, header *, main *").evaluate_all(OVERFLOWING), path
 
 
+def test_tables_fit_a_window_that_is_just_too_wide_for_stacked_rows(open_page, running, broker, peer, topic):
+    name = broker.create_topic(f"{topic}.payments.eu-west-1.settlement-events.v2")
+    broker.produce(name, b"value")
+    commit(peer.plain.servers, f"{topic}-billing-settlement-service", name, 0)
+    page = open_page(running.link, viewport={"width": 840, "height": 700})
+
+    for path in "/", "/topics", "/groups", f"/groups/{topic}-billing-settlement-service":
+        assert 200 == page.goto(path).status
+        assert [] == page.locator("body, .scroll").evaluate_all(OVERFLOWING), path
+
+
 def test_large_text_keeps_a_gap_between_the_time_and_the_partition(page, topic, send):
     send(b"value")
     page.goto(f"/topics/{topic}")

@@ -76,7 +76,8 @@ def test_a_form_that_is_submitted_from_two_tabs_takes_effect_once(open_page, run
     result, after_first = first.locator(".note.ok strong").inner_text(), contents()
     press(second)
 
-    expect(second.locator(".note.ok strong")).to_have_text(result)
+    expect(second.locator("#repeat q")).to_have_text(result)
+    expect(second.locator(".note.ok")).to_have_count(0)
     expect(second.locator("#repeat")).to_contain_text(
         "Nothing was done this time. You already made this change at"
     )
@@ -92,7 +93,7 @@ def test_a_double_click_and_back_send_nothing_twice_and_do_it_again_sends_once_m
     page.locator("[name=topic]").fill(target)
 
     double_click(page.get_by_role("button", name="Send 2 records"))
-    expect(page.locator(".note.ok")).to_contain_text("Sent 2 records")
+    expect(page.locator(".note.ok, #repeat")).to_contain_text("Sent 2 records")
     send(b"c")
     page.go_back()
     page.locator("[name=topic]").fill(target)
@@ -102,7 +103,7 @@ def test_a_double_click_and_back_send_nothing_twice_and_do_it_again_sends_once_m
 
     double_click(page.get_by_role("button", name="Do it again"))
 
-    expect(page.locator(".note.ok")).to_contain_text("Sent 3 records")
+    expect(page.locator(".note.ok, #repeat")).to_contain_text("Sent 3 records")
     assert 5 == len(broker.records(target))
 
 

@@ -93,6 +93,21 @@ def test_a_reset_is_previewed_again_for_a_recreated_topic_with_the_same_offsets(
     assert "has been replaced since you were asked" in confirm(visitor, path, question).text
 
 
+@pytest.mark.parametrize("action, typed", [("resend", {}), ("edit", {"value": "old"})])
+def test_a_record_of_a_recreated_topic_is_shown_before_it_is_sent(broker, visitor, topic, action, typed):
+    path, target = f"/topics/{topic}/records/0/0/{action}", broker.create_topic(f"{topic}-target")
+    broker.produce(topic, b"old")
+    form = hidden_fields(visitor.get(path))
+    broker.delete_topic(topic)
+    broker.produce(broker.create_topic(topic), b"never shown")
+
+    again = visitor.post(path, **form, **typed, topic=target)
+
+    assert "the record has been replaced since you were asked" in again.text
+    assert (True, []) == ("never shown" in again.text, broker.records(target))
+    assert 303 == visitor.post(path, **hidden_fields(again), **typed, topic=target).status
+
+
 def test_deleting_and_emptying_count_the_records_and_name_the_groups(broker, visitor, topic, send):
     send(b"a", b"b")
     commit(broker.bootstrap_servers, f"{topic}-behind", topic, 1)

@@ -101,6 +101,18 @@ def test_a_lost_connection_leaves_only_the_batch_in_flight_in_doubt(faulty, impa
     assert [b"a", b"b", b"c"] == [value[:1] for value in values_in(faulty, target)]
 
 
+def test_unconfirmed_records_that_are_not_sent_again_are_not_called_skipped(faulty, impatient):
+    source, target = two_partitions(faulty, "unconfirmed")
+    planned = faulty.lose_response("Produce", topic=target, times=None)
+    failed = submit(impatient, source, impatient.get(f"/topics/{source}/send"), topic=target)
+    planned.cancel()
+
+    done = impatient.follow(submit(impatient, source, failed, skip=skip_of(failed)))
+
+    assert "0 sent, 0 skipped and 6 unconfirmed, which may or may not have been written." in done.text
+    assert "jq -c" not in done.text
+
+
 def test_a_response_that_is_lost_once_is_retried_without_a_duplicate(faulty):
     source, target = two_partitions(faulty, "retried")
     planned = faulty.lose_response("Produce", topic=target)
@@ -239,7 +251,9 @@ def test_a_group_with_an_offline_partition_has_not_caught_up():
                 )
                 for path in ("/groups", "/groups/halfway")
             )
+            refused = [visitor.get(f"/topics/offline/{path}") for path in ("send", "empty", "records/0/0")]
 
+    assert all("A partition is unavailable" in each.text for each in refused)
     assert "halfway Empty 0 + 1 partition unknown – " in listed.text
     assert "Lag in time – " in own.text
 

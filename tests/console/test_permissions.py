@@ -130,6 +130,21 @@ def test_a_forbidden_change_proposes_the_permission_for_its_target(secured, path
     assert "may have been made" not in page.text
 
 
+def test_the_proposed_command_has_a_place_for_the_login_of_an_administrator(secured, tmp_path):
+    anne, properties = secured.logged_in("anne"), tmp_path / "admin.properties"
+    set_acls(secured.admin, allow("ALTER", "CLUSTER", user="keeper"))
+    secured.run("user", "create", "keeper", stdin=PASSWORD)
+    properties.write_text(
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n"
+        f"sasl.username=keeper\nsasl.password={PASSWORD}\n"
+    )
+
+    shown = re.search(r"replace ADMIN_FILE .* run kbroker (.*? ADMIN_FILE)", anne.get("/acls").text)[1]
+    result = CliRunner().invoke(main, shlex.split(shown.replace("ADMIN_FILE", str(properties))))
+
+    assert (0, 200) == (result.exit_code, anne.get("/acls").status), result.stderr
+
+
 def test_a_reset_with_an_unreadable_topic_is_not_offered_and_changes_nothing(secured):
     rights = (
         allow("READ", "GROUP", "ledger"),

@@ -3,11 +3,13 @@
 import html
 import re
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 
 import pytest
 
 from kbroker.console import submissions
-from kbroker.console.submissions import Change, Done, Failed, Repeat, Submissions
+from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
+from kbroker.console.submissions import HOLD_MS, Change, Done, Failed, Repeat, Submissions
 from kbroker.testing import FaultyBroker
 from tests.support.console import PATIENT, Visitor, commit, console, hidden_fields
 
@@ -27,9 +29,9 @@ def impatient(faulty):
         yield Visitor.with_link(running.link)
 
 
-def again_in(page):
+def again_in(page, note="repeat"):
     """Return the address and the fields of the "Do it again" form."""
-    note = re.search(rb'id="repeat".*?</form>', page.body, re.S)[0]
+    note = re.search(rb'id="%b".*?</form>' % note.encode(), page.body, re.S)[0]
     return html.unescape(re.search(r'action="([^"]*)"', note.decode())[1]), hidden_fields(
         page._replace(body=note)
     )
@@ -44,7 +46,8 @@ def test_a_repeat_shows_the_first_result_and_its_time_and_do_it_again_takes_effe
 
     assert (False, True) == (HELD in first.text, f"Sent a record to partition 0 of {topic}" in second.text)
     assert re.search(rf"{HELD}\. You already made this change at 20[-\d]+ [:\d]+ UTC, \d+ s ago", second.text)
-    assert 1 == len(broker.records(topic))
+    assert second.text.index(HELD) < second.text.index("The result at that time: Sent a record")
+    assert (1, False) == (len(broker.records(topic)), b"note ok" in second.body)
 
     path, fields = again_in(second)
     pages = [visitor.follow(visitor.post(path, **fields)) for _ in range(2)]
@@ -60,6 +63,67 @@ def test_only_the_latest_change_is_held_back(visitor, topic):
         page = visitor.follow(visitor.post(path, **hidden_fields(question), confirmed=1))
 
     assert (False, True) == (HELD in page.text, "86400000 1 d" in page.text)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "change", ["create", "configure", "empty", "reset", "delete group", "produce", "send"]
+)
+def test_a_new_form_takes_effect_once_the_first_change_has_been_undone(
+    broker, running, visitor, topic, send, change
+):
+    other, new = Visitor.with_link(running.link), f"{topic}-new"
+    configure, target = (
+        f"/topics/{topic}/configure?config=retention.ms",
+        broker.create_topic(f"{topic}-target"),
+    )
+
+    def consume():
+        commit(broker.bootstrap_servers, topic, topic, 1)
+
+    def set_a_week():
+        other.submit(configure, config="retention.ms", value="7d", confirmed=1)
+
+    def empty(name):
+        other.submit(f"/topics/{name}/empty", confirmed=1)
+
+    path, typed, undo = {
+        "create": ("/new-topic", {"topic": new}, lambda: broker.delete_topic(new)),
+        "configure": (configure, {"config": "retention.ms", "value": "1d", "confirmed": 1}, set_a_week),
+        "empty": (f"/topics/{topic}/empty", {"confirmed": 1}, lambda: send(b"b")),
+        "reset": (f"/groups/{topic}/reset?to=beginning", {"confirmed": 1}, consume),
+        "delete group": (f"/groups/{topic}/delete", {"confirmed": 1}, consume),
+        "produce": (f"/topics/{topic}/produce", {"value": "x"}, lambda: empty(topic)),
+        "send": (f"/topics/{topic}/send", {"topic": target}, lambda: empty(target)),
+    }[change]
+
+    def opened():
+        return hidden_fields(visitor.get(path)) | typed
+
+    def is_held(form):
+        return HELD in visitor.follow(visitor.post(path, **form)).text
+
+    send(b"a")
+    consume()
+    stale = opened()
+    assert not is_held(stale)
+    assert change == "delete group" or is_held(opened())  # a deleted group has no form
+
+    undo()
+
+    assert is_held(stale)
+    fresh = opened()
+    assert [False, True] == [is_held(fresh), is_held(fresh)]
+
+
+def test_a_form_that_is_opened_much_later_is_not_a_repeat(broker, visitor, topic):
+    path = f"/topics/{topic}/produce"
+    visitor.post(path, **hidden_fields(visitor.get(path)), value="x")
+    form = hidden_fields(visitor.get(path))
+
+    for later_ms, count in (HOLD_MS // 2, 1), (HOLD_MS + 1, 2):
+        visitor.post(path, **form | {"opened": int(form["opened"]) + later_ms}, value="x")
+        assert count == len(broker.records(topic))
 
 
 def test_a_rejected_form_can_be_submitted_again_and_does_not_replace_the_latest_change(
@@ -155,9 +219,7 @@ def test_a_change_with_an_unknown_outcome_is_repeated_only_on_request(faulty, im
 
 
 @pytest.mark.slow
-def test_a_send_that_failed_halfway_is_not_restarted_by_a_reload_or_by_back(
-    broker, running, visitor, topic, send
-):
+def test_a_send_that_failed_halfway_is_not_restarted_by_a_reload_or_by_back(broker, visitor, topic, send):
     send(b"small", b"x" * 200_000, b"last")
     target = broker.create_topic(f"{topic}-narrow", config={"max.message.bytes": 100_000})
     path = f"/topics/{topic}/send"
@@ -168,26 +230,68 @@ def test_a_send_that_failed_halfway_is_not_restarted_by_a_reload_or_by_back(
     assert (True, True) == (HELD in reloaded.text, "Sent 1 of 3 records" in reloaded.text)
     # The record is still too large. That rejection is not remembered, so the form works once the cause is fixed.
     assert HELD not in visitor.post(path, **hidden_fields(failed)).text
-    configurer = Visitor.with_link(running.link)
-    configurer.submit(f"/topics/{target}/configure", config="max.message.bytes", value="1MiB", confirmed=1)
-    assert HELD not in visitor.follow(visitor.post(path, **hidden_fields(failed))).text
+    visitor.submit(f"/topics/{target}/configure", config="max.message.bytes", value="1MiB", confirmed=1)
+    reloaded = visitor.post(path, **form)
+    assert HELD in reloaded.text
+    assert ["Continue", "Continue without the refused record"] == re.findall(
+        r"<button[^>]*>([^<]*)", reloaded.body.decode()
+    )
+    assert HELD not in visitor.follow(visitor.post(path, **hidden_fields(reloaded))).text
 
     assert HELD in visitor.follow(visitor.post(path, **form)).text
     assert [5, 200_000, 4] == [len(each.value) for each in broker.records(target)]
 
 
+@pytest.mark.slow
+def test_no_earlier_round_of_a_send_is_repeated_except_on_request(broker, visitor, topic, send):
+    send(*[b"x"] * (2 * ROUND_RECORDS_MAX + 1))
+    path, target = f"/topics/{topic}/send", broker.create_topic(f"{topic}-target")
+
+    def send_from(url):
+        return visitor.post(path, **hidden_fields(visitor.get(url)), topic=target, partitioner="")
+
+    second = send_from(path).headers["location"]
+    third = send_from(second).headers["location"]
+    visitor.submit(f"/topics/{target}/configure", config="retention.ms", value="1d", confirmed=1)
+
+    for url in second, path:
+        held = send_from(url)
+        page = visitor.follow(held)
+        assert (third, True, False) == (
+            held.headers["location"],
+            HELD in page.text,
+            "Do it again" in page.text,
+        )
+    assert page.text.index("Send 1 record") < page.text.index("Start over instead")
+    assert 2 * ROUND_RECORDS_MAX == len(broker.records(target))
+
+    _, fields = again_in(page, "restart")
+    assert [False, True] == [HELD in visitor.follow(visitor.post(path, **fields)).text for _ in range(2)]
+    assert 3 * ROUND_RECORDS_MAX == len(broker.records(target))
+
+
+def test_only_the_newest_unfinished_changes_of_a_browser_are_kept(monkeypatch):
+    monkeypatch.setattr(submissions, "UNFINISHED_MAX", 2)
+    kept = Submissions()
+
+    for name in "ABCde":
+        kept.remember("browser", Change((name,), 0, Failed(503, b""), name, is_unfinished=name.isupper()))
+
+    assert ["B", "C", "e"] == [each.id for each in kept.changes_of("browser")]
+
+
 def test_the_browsers_that_were_idle_the_longest_are_forgotten_at_either_limit(monkeypatch):
     monkeypatch.setattr(submissions, "BROWSERS_MAX", 3)
     monkeypatch.setattr(submissions, "KEPT_BYTES_MAX", 15_000)
-    kept, small = Submissions(), Change(["digest"], 0, Done("/", "Done.", "kbroker"))
+    kept, small = Submissions(), Change(("digest",), 0, Done("/", "Done.", "kbroker"), "id")
 
     def remembered():
-        return "".join(browser for browser in "abcdef" if kept.latest(browser))
+        return "".join(browser for browser in "abcdef" if kept.changes_of(browser))
 
     for browser in "abcad":
         kept.remember(browser, small)
     assert "acd" == remembered()
 
-    kept.remember("e", Change(["digest"], 0, Failed(503, b"x" * 10_000)))
-    kept.remember("f", Change(["digest"], 0, small.outcome, repeat=Repeat("/", {"value": "x" * 10_000})))
+    kept.remember("e", replace(small, outcome=Failed(503, b"x" * 10_000)))
+    kept.remember("f", replace(small, repeat=Repeat("/", {"value": "x" * 10_000})))
     assert "f" == remembered()

@@ -15,6 +15,7 @@ from kbroker.client.resending.jobs import CAUSES, Choice
 from kbroker.client.resending.report import Report
 from kbroker.client.resending.run import Run
 from kbroker.client.resending.trust import Targets, required_dead_letters
+from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import Page
 from kbroker.console.pages.groups import group_of
@@ -94,7 +95,9 @@ async def _send(page: Page, choice: Choice, command: str) -> Response:
     if report.is_complete and not report.left_out:
         return page.done(address("groups", page.name), sentence, command)
     sentence += " The preview shows the remaining jobs."
-    return page.done(address("groups", page.name, "resend", **_fields(choice)), sentence, command)
+    return page.done(
+        address("groups", page.name, "resend", **_fields(choice)), sentence, command, effects.never
+    )
 
 
 @asynccontextmanager

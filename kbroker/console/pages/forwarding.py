@@ -8,6 +8,7 @@ there.
 The target's partitions fail independently, so a failed round leaves no single offset at which to resume. Its page has a
 form that repeats the round without the records that were acknowledged. A record whose write had no clear outcome, or
 that the broker refused, is sent again or skipped as the user chooses. The forms carry all of this state (`_Progress`).
+All rounds and attempts of a send count as one change, and each form names the step that it follows (see `submissions.py`).
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from contextlib import aclosing
+from functools import partial
 from itertools import groupby
 from typing import NamedTuple
 
@@ -30,6 +32,7 @@ from kbroker.client.bodies import body_of
 from kbroker.client.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.producer import BATCH_BYTES, Producer, RecordRefused
+from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import INT64_MAX, Page, status_of
 from kbroker.console.pages.partitioning import choices, partitioner_for, selected_partitioner
@@ -40,7 +43,7 @@ from kbroker.console.pages.selection import (
     end_at,
     selection_of,
 )
-from kbroker.console.submissions import CONTINUES
+from kbroker.console.submissions import FOLLOWS, Check
 from kbroker.errors import KafkaError
 from kbroker.sizes import counted
 
@@ -49,6 +52,8 @@ ROUND_RECORDS_MAX, ROUND_SECONDS = 1000, 2.0
 # A round stops writing this long after its request arrived. The page's own timeout is later, and cannot say what was sent.
 WRITE_SECONDS_MAX = 8.5
 PREVIEW_RECORDS = 10
+# The fields that differ between the previews, the rounds and the attempts of one send.
+DERIVED = ("at", "end", "to", "count", "sent", "skipped", "unconfirmed", "handled", "skip", "in_doubt")
 
 _Place = tuple[int, int]  # a source record's partition and offset
 _PLACE = re.compile(r"([0-9]{1,10}):([0-9]{1,19})")
@@ -59,13 +64,32 @@ class _Progress(NamedTuple):
 
     sent: int = 0
     skipped: int = 0
+    unconfirmed: int = 0  # the records that may have been written, and that the user chose not to send again
     # The records after the start cursor that were already sent or skipped, because a round failed halfway.
     handled: frozenset[_Place] = frozenset()
+    follows: str = ""  # the change id of the latest step
 
     @classmethod
     def of(cls, page: Page) -> _Progress:
-        sent, skipped = (page.integer(name, 0, INT64_MAX) or 0 for name in ("sent", "skipped"))
-        return cls(sent, skipped, _places_in(page, "handled"))
+        sent, skipped, unconfirmed = (
+            page.integer(name, 0, INT64_MAX) or 0 for name in ("sent", "skipped", "unconfirmed")
+        )
+        return cls(sent, skipped, unconfirmed, _places_in(page, "handled"), page.follows)
+
+    def without(self, places: frozenset[_Place], *, in_doubt: bool) -> _Progress:
+        """Return the progress after the user has chosen to continue without some records."""
+        progress = self._replace(handled=self.handled | places)
+        if in_doubt:
+            return progress._replace(unconfirmed=self.unconfirmed + len(places))
+        return progress._replace(skipped=self.skipped + len(places))
+
+    def in_words(self) -> str:
+        if not self.unconfirmed:
+            return f"{self.sent:,} sent and {self.skipped:,} skipped"
+        return (
+            f"{self.sent:,} sent, {self.skipped:,} skipped and {self.unconfirmed:,} unconfirmed, which may or may "
+            "not have been written"
+        )
 
     def remaining(self, entries: Iterable[Entry]) -> list[Entry]:
         return [each for each in entries if _place_of(each) not in self.handled]
@@ -73,7 +97,8 @@ class _Progress(NamedTuple):
     def fields(self, start: Cursor) -> dict[str, object]:
         """Return the fields of a request that continues at `start`."""
         ahead = (place for place in self.handled if place[1] >= start.get(place[0], 0))
-        fields = {"sent": self.sent, "skipped": self.skipped, "handled": _places_text(ahead)}
+        counts = {"sent": self.sent, "skipped": self.skipped, "unconfirmed": self.unconfirmed}
+        fields = {**counts, "handled": _places_text(ahead), FOLLOWS: self.follows}
         return {"at": cursor_text(start, ""), **{name: value for name, value in fields.items() if value}}
 
 
@@ -157,7 +182,7 @@ async def _send_round(page: Page, current: _Round) -> Response:
             "the records have changed since the preview, so nothing was sent. Check the new preview"
         )
     skipped = _places_in(page, "skip") & set(map(_place_of, entries))
-    progress = _Progress(progress.sent, progress.skipped + len(skipped), progress.handled | skipped)
+    progress = progress.without(skipped, in_doubt=bool(page.text("in_doubt")))
     entries = progress.remaining(entries)
     producer = Producer(page.cluster, topic, partitioner=selected_partitioner(page))
     placing = _Placing(producer, by_key=topic != page.name)
@@ -173,14 +198,23 @@ async def _send_round(page: Page, current: _Round) -> Response:
         if not (producer.last_possibly_stored_line() or producer.failures()):
             raise  # nothing was written, so the form can be submitted again
         return _failed(page, current._replace(progress=progress), placing, entries, error)
-    progress = progress._replace(sent=progress.sent + len(entries))
-    is_finished = all(stop[partition] >= end for partition, end in ends.items())
+    progress = progress._replace(sent=progress.sent + len(entries), follows=page.change_id)
+    page.is_unfinished = any(stop[partition] < end for partition, end in ends.items())
     onwards = _next_preview(page, current, stop, progress, producer.partitioner or "")
-    target = address("topics", topic) if is_finished else onwards
-    sentence = f"Sent {counted(len(entries), 'record')} to {topic}."
-    if progress.sent > len(entries) or progress.skipped:
-        sentence += f" In total, {progress.sent:,} sent and {progress.skipped:,} skipped."
-    return page.done(target, sentence, _command(page, placing, entries, progress.handled))
+    target = onwards if page.is_unfinished else address("topics", topic)
+    sentence = (
+        f"Sent {counted(len(entries), 'record')} to {topic}."
+        if entries
+        else f"Sent no more records to {topic}."
+    )
+    if progress.sent > len(entries) or progress.skipped or progress.unconfirmed:
+        sentence += f" In total, {progress.in_words()}."
+    command = _command(page, placing, entries, progress.handled) if entries else ""
+    return page.done(target, sentence, command, _in_effect(topic, progress))
+
+
+def _in_effect(topic: str, progress: _Progress) -> Check | None:
+    return partial(effects.has_records, topic) if progress.sent else None
 
 
 def _command(page: Page, placing: _Placing, entries: list[Entry], handled: frozenset[_Place]) -> str:
@@ -281,7 +315,10 @@ def _failed(
     progress = progress._replace(
         sent=progress.sent + producer.sent, handled=progress.handled.union(acknowledged)
     )
-    if not (acknowledged or doubtful):
+    if acknowledged or doubtful:
+        progress = progress._replace(follows=page.change_id)
+        page.is_unfinished, page.in_effect = True, _in_effect(producer.topic, progress)
+    else:
         page.note_no_change()
     refused = _place_of(entries[error.line - 1]) if isinstance(error, RecordRefused) else None
     return page.render(
@@ -298,7 +335,7 @@ def _failed(
         skip=_places_text(doubtful or ([refused] if refused else [])),
         hidden=current.fields(page, current.start, progress)
         | {"to": page.text("to"), "count": len(left), "topic": producer.topic}
-        | {"partitioner": producer.partitioner or "", CONTINUES: page.continued},
+        | {"partitioner": producer.partitioner or "", "in_doubt": "1" * bool(doubtful)},
         back=address("topics", page.name, **chosen_in(page)),
     )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -13,6 +14,7 @@ from kbroker.client.admin import Place
 from kbroker.client.deletions import plan_group_deletion
 from kbroker.client.errors import ClientError
 from kbroker.client.resets import NothingCommitted, Reset, check_topics, obstacle_to_reset, plan_reset
+from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, INT64_MAX, Page
 from kbroker.console.pages.groups import group_of
@@ -94,14 +96,15 @@ async def _execute(page: Page) -> Response | None:
     if obstacle := await obstacle_to_reset(page.cluster, page.name):
         raise ClientError(obstacle)
     new = {(topic, index): at for topic, index, at in previewed}
-    old = await groups.committed(page.cluster, page.name)
-    await _declare(page, {place: each.offset for place, each in old.items()}, new)
+    old = {place: each.offset for place, each in (await groups.committed(page.cluster, page.name)).items()}
+    await _declare(page, old, new)
     if not page.is_confirmed:
         return None
     command = _command(page)
     await groups.commit(page.cluster, page.name, new)
     sentence = f"Reset {page.name} in {counted(len(new), 'partition')}."
-    return page.done(address("groups", page.name), sentence, command)
+    in_effect = partial(effects.has_offsets, page.name, effects.offsets_digest(old | new))
+    return page.done(address("groups", page.name), sentence, command, in_effect)
 
 
 def _command(page: Page) -> str:
@@ -132,7 +135,7 @@ async def delete(page: Page) -> Response:
     page.shows(sorted(plan.offsets.items()))
     if page.is_confirmed:
         await groups.delete_group(page.cluster, page.name)
-        return page.done(address("groups"), f"Deleted {page.name}.", command)
+        return page.done(address("groups"), f"Deleted {page.name}.", command, effects.never)
     return page.confirm(
         question=f"Delete the group {page.name}?",
         consequence="The group and its offsets will be permanently deleted.",

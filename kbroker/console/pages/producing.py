@@ -17,7 +17,7 @@ from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import Kind
 from kbroker.client.producer import Producer
 from kbroker.client.record_filters import ByKey
-from kbroker.console import record_form
+from kbroker.console import effects, record_form
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page
 from kbroker.console.pages.failed_jobs import is_in_its_groups_topic, is_verified
@@ -25,6 +25,7 @@ from kbroker.console.pages.partitioning import choices, partitioner_for, selecte
 from kbroker.console.pages.records import entry_of
 from kbroker.console.pages.schemas import suggestions
 from kbroker.console.pages.selection import decoder_of
+from kbroker.console.submissions import digest_of
 from kbroker.protocol.record import Record
 
 _FORMATS = [("text", "text"), *PLAIN_FORMATS.items()]
@@ -61,6 +62,7 @@ async def resend(page: Page) -> Response:
         return page.redirect(address("groups", letter.group, "resend", record=str(letter.original)))
     if page.is_post:
         with page.attempt():
+            _require_shown(page, entry)
             return await _send_again(page, entry, entry.record._replace(timestamp=page.now_ms), {}, {})
     shown = await with_schemas(partial(entry.cut, decoder_of(page)))
     return page.render("resend.html", entry=shown, **await _choices_for(page, entry, verify=names_topic))
@@ -72,19 +74,22 @@ async def edit(page: Page) -> Response:
     draft = await with_schemas(partial(record_form.Draft, entry.record, decoder_of(page)))
     if page.is_post:
         with page.attempt():
+            _require_shown(page, entry)
             return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms), draft.types)
     offered = await _choices_for(page, entry)
-    fields = page.fields if page.is_post else draft.fields | {"topic": offered["target"]}
+    is_typed = page.is_post and _was_shown(page, entry)
+    target = page.text("topic") if page.is_post else offered["target"]
+    fields = page.fields if is_typed else draft.fields | {"topic": target}
     return page.render("produce.html", fields=fields, entry=entry, draft=draft, formats=_FORMATS, **offered)
 
 
 async def _choices_for(page: Page, entry: Entry, *, verify: bool = True) -> dict[str, Any]:
-    """Return the template values for a resend form: the partitioners and the suggested target topic.
+    """Return the template values for a resend form: the partitioners, the record's digest and the suggested topic.
 
     For a verified dead letter that contains a copy of the original record, that record's topic is suggested. Pass
     `verify=False` if the entry is already known not to be in its group's dead-letter topic.
     """
-    offered = choices(page)
+    offered = choices(page) | {"original": _digest_of(entry)}
     letter = letter_of(entry)
     if not letter.group or not letter.original or letter.topic == page.name:
         return offered | {"letter": None, "target": page.name}
@@ -102,6 +107,24 @@ async def _record_at(page: Page) -> Entry:
     if entry.kind == Kind.MARKER or entry.note:
         raise ClientError("only a record can be sent again, not a transaction marker or a damaged batch")
     return entry
+
+
+def _digest_of(entry: Entry) -> str:
+    record = entry.record
+    return digest_of(record.timestamp, record.key, record.value, list(record.headers))
+
+
+def _was_shown(page: Page, entry: Entry) -> bool:
+    """Return whether the submitted form showed this record. A recreated topic has another one at the same offset."""
+    return page.text("original") in ("", _digest_of(entry))
+
+
+def _require_shown(page: Page, entry: Entry) -> None:
+    if not _was_shown(page, entry):
+        raise ClientError(
+            "nothing was sent, because the record has been replaced since you were asked. This page shows the "
+            "record that is now at this offset"
+        )
 
 
 async def _send_again(
@@ -155,7 +178,8 @@ async def _send(
                 back=back,
             )
         await producer.send(partition, body_of([record], [1]))
-    return page.done(address("topics", topic), f"Sent a record to partition {partition} of {topic}.", command)
+    sentence = f"Sent a record to partition {partition} of {topic}."
+    return page.done(address("topics", topic), sentence, command, partial(effects.has_records, topic))
 
 
 def _tombstone_effect(key: bytes | None, partition: int, count: int) -> str:

@@ -19,12 +19,12 @@ from kbroker.client.admin import LATEST, known_offsets
 from kbroker.client.browsing import Browser, Cursor, Entry, first_entry
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import FORMATS
-from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.errors import ClientError
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.client.log_reader import LogReader
 from kbroker.client.record_json import document
 from kbroker.client.topics import mirroring_of
-from kbroker.console.page import INT64_MAX, Missing, Page
+from kbroker.console.page import INT64_MAX, Leaderless, Missing, Page
 from kbroker.console.pages.selection import (
     OFFSET_DIGITS_MAX,
     SEARCHES,
@@ -209,7 +209,7 @@ async def entry_of(page: Page) -> Entry:
     partition, offset = map(int, words)
     reader = await LogReader.open(page.cluster, page.name, [partition])
     if partition not in reader.bounds:
-        raise Unreachable(f"{page.name}-{partition} has no reachable leader. See the overview")
+        raise Leaderless(f"{page.name}-{partition} has no reachable leader. See the overview")
     entry = await first_entry(reader, partition, range(offset, offset + 1), as_stored=True)
     if entry is None:
         start, _, end = reader.bounds[partition]

@@ -18,11 +18,11 @@ from kbroker.client import position_text
 from kbroker.client.browsing import Browser, Cursor
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import BULK_BYTES, Bounds, LogReader
 from kbroker.client.positions import Position, offsets_of
 from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
-from kbroker.console.page import Page
+from kbroker.console.page import Leaderless, Page
 from kbroker.console.record_form import bytes_of_hex
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.times import MILLISECONDS_FROM
@@ -124,7 +124,7 @@ async def selection_of(
     is_recreated = page.text("incarnation") not in ("", incarnation)
     selection = Selection(reader, partitions, decoder, wanted, start, incarnation, is_recreated)
     if is_whole and selection.silent:
-        raise Unreachable(
+        raise Leaderless(
             f"{page.name}-{selection.silent[0]} has no reachable leader. Choose another partition"
         )
     return selection

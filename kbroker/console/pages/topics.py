@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -12,15 +13,16 @@ from starlette.responses import Response
 from kbroker.client import admin, deletions, maintenance
 from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
 from kbroker.client.consequences import ProposedChange, consequences_of
-from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.errors import ClientError
 from kbroker.client.partial_changes import PartlyApplied
 from kbroker.client.rates import Rate, take_samples
 from kbroker.client.tiers import tiers_of
 from kbroker.client.topics import has_tiers, id_of, mirroring_of, partitions_of
 from kbroker.config.hints import with_cure
 from kbroker.config.units import with_amount, without_units
+from kbroker.console import effects
 from kbroker.console.display import address
-from kbroker.console.page import INT32_MAX, Missing, Page
+from kbroker.console.page import INT32_MAX, Leaderless, Missing, Page
 from kbroker.console.tables import Keys, Order, config_rank
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
@@ -148,8 +150,9 @@ async def _create(page: Page) -> Response:
     options = ["--partitions", str(count)] if count else []
     options += ["--replication-factor", str(replicas)] if replicas else []
     options += [word for key, value in configs.items() for word in ("--config", f"{key}={value}")]
+    command = page.commands.of("topic create", name, *options)
     return page.done(
-        address("topics", name), f"Created {name}.", page.commands.of("topic create", name, *options)
+        address("topics", name), f"Created {name}.", command, partial(effects.topic_exists, name)
     )
 
 
@@ -227,7 +230,8 @@ async def configure(page: Page) -> Response:
             page.shows(config.value)
             await _alter(page, setting, [] if setting else [key], validate_only=not page.is_confirmed)
             if page.is_confirmed:
-                return page.done(back, f"Changed {key} of {name}.", command)
+                in_effect = partial(effects.has_override, name, key, setting.get(key))
+                return page.done(back, f"Changed {key} of {name}.", command, in_effect)
             new = setting and with_amount(key, setting[key] or "nothing")
             present = "hidden" if config.is_sensitive else with_amount(key, config.value or "empty")
             return page.confirm(
@@ -272,12 +276,12 @@ async def empty(page: Page) -> Response:
     ends = await admin.known_offsets(page.cluster, starts, admin.LATEST)
     if missing := sorted(index for _, index in set(places) - ends.keys()):
         words = f"no record was deleted: partition {missing[0]} of {name} has no reachable leader"
-        raise Unreachable(f"{words}. Try again when the overview shows the partition as healthy")
+        raise Leaderless(f"{words}. Try again when the overview shows the partition as healthy")
     cuts = {place[1]: range(starts[place], end) for place, end in ends.items()}
     if page.is_confirmed:
         before = {index: cut.stop for index, cut in cuts.items()}
         _raise_refusal(name, await maintenance.delete_records(page.cluster, name, before))
-        return page.done(back, f"Emptied {name}.", command)
+        return page.done(back, f"Emptied {name}.", command, partial(effects.is_empty, name))
     return page.confirm(
         question=f"Empty {name}?",
         consequence=f"All records in its {counted(len(places), 'partition')} will be permanently deleted. It has about "
