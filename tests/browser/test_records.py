@@ -96,7 +96,7 @@ def test_a_failed_send_is_continued_without_the_refused_record(page, broker, top
     target = broker.create_topic(f"{topic}-small", config={"max.message.bytes": 1000})
     send(b"a", b"b" * 2000, b"c")
     page.goto(f"/topics/{topic}/send")
-    page.get_by_label("Topic").fill(target)
+    page.get_by_role("textbox", name="Topic").fill(target)
     page.get_by_role("button", name="Send 3 records").click()
     expect(page.get_by_role("heading", level=1)).to_contain_text("Sent 1 of 3 records")
 
@@ -125,10 +125,10 @@ def test_records_behind_an_open_transaction_are_sent_once_it_has_ended(page, pee
     def is_offered():
         with page.expect_navigation():
             page.get_by_role("link", name="Check again").click()
-        return page.get_by_label("Topic").count()
+        return page.get_by_role("textbox", name="Topic").count()
 
     eventually(is_offered)
-    page.get_by_label("Topic").fill(target)
+    page.get_by_role("textbox", name="Topic").fill(target)
     page.get_by_role("button", name="Send 2 records").click()
     expect(page.locator(".value")).to_have_text(["after", "inside"])
 
@@ -147,7 +147,7 @@ def test_a_dead_letter_is_edited_and_a_search_is_sent_to_another_topic(page, bro
     page.keyboard.press("Enter")
     expect(page.locator(".offset")).to_have_text(["1"])
     page.get_by_role("button", name="Send to a topic").click()
-    page.get_by_label("Topic").fill(target)
+    page.get_by_role("textbox", name="Topic").fill(target)
     page.get_by_role("button", name="Send 1 record").click()
 
     expect(page.locator(".note.ok")).to_contain_text(f"Sent 1 record to {target}.")
