@@ -62,6 +62,8 @@ class Choices:
     # has.
     only_adds: bool = False
     alter_existing: bool = True
+    # True when the cluster is compared after the changes. A difference that needs `alter_existing` is then no error.
+    is_confirming: bool = False
     prune: bool = False
     # Development mode: cap replication at the broker count, and skip features that the cluster does not have.
     dev: bool = False
@@ -339,7 +341,7 @@ class _Planner:
         }
 
     def _require_altering(self, entry: Topic | Group | User, fact: str) -> None:
-        if not self._choices.alter_existing:
+        if not (self._choices.alter_existing or self._choices.is_confirming):
             raise WrongDefinition(f"{entry} {fact}. Pass --alter-existing to change it", str(entry))
 
     def _configure(

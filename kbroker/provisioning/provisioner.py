@@ -352,7 +352,7 @@ class Provisioner:
 
         Raises Unconfirmed after SETTLE_SECONDS.
         """
-        choices = replace(self._choices, alter_existing=True, reset_passwords=False)
+        choices = replace(self._choices, is_confirming=True, reset_passwords=False)
         deadline, pause = time.monotonic() + SETTLE_SECONDS, PAUSE_SECONDS
         while True:
             is_last = time.monotonic() >= deadline

@@ -108,12 +108,13 @@ def test_an_inherited_config_fails_an_import_only_if_the_existing_topic_would_lo
     configs = {"cleanup.policy": policy} if policy else {}
     cli("topic", "create", name, *["-c", f"cleanup.policy={policy}"] * bool(policy))
     (file := tmp_path / "file").write_text(
-        f"topics: [{{name: {name}, configs: {configs}, inherited: {{{inherited}}}}}]"
+        f"topics: [{{name: {name}, configs: {configs}, inherited: {{{inherited}}}}}, {{name: {name}.new}}]"
     )
 
     error = " ".join(cli("import", file, code=code).err.split())
 
     assert words in error if words else "differs" not in error
+    assert "does not show it" not in error
     assert configs == own_configs(cli, broker, name)
 
 
