@@ -9,6 +9,7 @@ from collections.abc import Mapping
 import msgspec
 
 from kbroker.client.commands import ADMIN_FILE, ClusterCommands
+from kbroker.client.decoding.decoded import SCHEMA_STEP, Origin
 from kbroker.client.record_json import document
 from kbroker.client.schemas.settings import INHERIT, RegistrySettings
 from kbroker.client.settings import ClientSettings
@@ -86,16 +87,17 @@ class Commands:
         partition: int,
         record: Record,
         schemas: Mapping[str, str] | None = None,
-        types: Mapping[str, str] | None = None,
+        origins: Mapping[str, Origin] | None = None,
     ) -> str:
         """Return the command that produces a record.
 
-        `schemas` maps "key" and "value" to the schemas that encode them, and `types` to the types that they must keep.
+        `schemas` maps "key" and "value" to the schemas that encode them, and `origins` to those that decoded them.
         """
         fields = document((topic, partition), record)
-        fields |= {
-            f"{part}_type": name for part, name in (types or {}).items() if name and part in (schemas or {})
-        }
+        for part, origin in (origins or {}).items():
+            if origin.type_name and part in (schemas or {}):
+                fields[f"{part}_format"] = [f"{SCHEMA_STEP}{origin.schema_id}", "json"]
+                fields[f"{part}_type"], fields[f"{part}_fingerprint"] = origin.type_name, origin.fingerprint
         line = msgspec.json.encode(
             {name: value for name, value in fields.items() if name not in ("topic", "offset", "timestamp")}
         )

@@ -9,7 +9,7 @@ import msgspec
 
 from kbroker.client.decoding import plain
 from kbroker.client.decoding.automatic import is_text
-from kbroker.client.decoding.decoded import Decoded, Form
+from kbroker.client.decoding.decoded import Decoded, Form, Origin
 from kbroker.client.decoding.frames import FRAME_BYTES, in_header
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.decoding.records import RecordDecoder
@@ -42,9 +42,9 @@ class Draft:
             )
         decoded = decoder.value(record)
         key_schema, value_schema = _schema_of(decoder.key(record)), _schema_of(decoded)
-        # The types that an edited key and value must keep, even if another schema is entered.
-        self.types = {
-            part: each.type_name
+        # The types and meanings that an edited key and value must keep, even if another schema is entered.
+        self.origins = {
+            part: Origin(each.schema_id, each.type_name, each.fingerprint)
             for part, each in (("key", decoder.key(record)), ("value", decoded))
             if each and _schema_of(each)
         }

@@ -190,6 +190,22 @@ def test_an_edit_keeps_its_message_type_if_only_a_subject_is_entered(reader, app
     assert "LogRecord, but the message LogsData was specified" in refused.text
 
 
+def test_an_edit_keeps_its_values_in_a_later_version(reader, registry, broker, topic):
+    for kind in ("string", "bytes"):
+        schema = {"type": "record", "name": "R", "fields": [{"name": "x", "type": kind}]}
+        Api(registry.url).register(f"{topic}-value", json.dumps(schema))
+    first = {"value": '{"x": "ë"}', "value_schema": f"{topic}-value@1", "partition": 0}
+    reader.follow(reader.submit(f"/topics/{topic}/produce", **first))
+    path = f"/topics/{topic}/records/0/0/edit"
+
+    sent = reader.submit(path, **form_of(reader.get(path)) | {"value_schema": f"{topic}-value"})
+    run_command_of(reader.follow(sent))
+
+    values = [each.value for each in broker.records(topic)]
+    assert [b"\4\xc3\xab"] * 3 == [each[5:] for each in values]
+    assert values[0] != values[1] == values[2]
+
+
 def test_a_download_has_the_stored_bytes_of_records_that_a_schema_decodes(reader, app, broker, topic):
     app.send(topic, log("Köln"), in_header=True)
     broker.produce(

@@ -11,6 +11,7 @@ from starlette.responses import Response
 from kbroker.client.bodies import body_of
 from kbroker.client.browsing import Entry
 from kbroker.client.dead_letters import letter_of
+from kbroker.client.decoding.decoded import Origin
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import ClientError
@@ -30,6 +31,7 @@ from kbroker.protocol.record import Record
 
 _FORMATS = [("text", "text"), *PLAIN_FORMATS.items()]
 _TO_CONVERT = "Enter a schema with that type, or produce a new record to use another type"
+_TO_ACCEPT = "To encode the JSON as it is, produce a new record"
 
 
 async def produce(page: Page) -> Response:
@@ -75,7 +77,7 @@ async def edit(page: Page) -> Response:
     if page.is_post:
         with page.attempt():
             _require_shown(page, entry)
-            return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms), draft.types)
+            return await _send_again(page, entry, *draft.edited(page.fields, page.now_ms), draft.origins)
     offered = await _choices_for(page, entry)
     is_typed = page.is_post and _was_shown(page, entry)
     target = page.text("topic") if page.is_post else offered["target"]
@@ -128,21 +130,32 @@ def _require_shown(page: Page, entry: Entry) -> None:
 
 
 async def _send_again(
-    page: Page, entry: Entry, record: Record, schemas: dict[str, str], types: dict[str, str]
+    page: Page, entry: Entry, record: Record, schemas: dict[str, str], origins: dict[str, Origin]
 ) -> Response:
     topic = page.text("topic")
     # Producers hash keys differently, so reuse the original partition to keep the record with others of the same key.
     stays = topic == page.name and record.key == entry.record.key
-    return await _send(page, topic, record, schemas, types, entry.partition if stays else None)
+    return await _send(page, topic, record, schemas, origins, entry.partition if stays else None)
 
 
-async def _encoded(page: Page, record: Record, schemas: dict[str, str], types: dict[str, str]) -> Record:
+async def _encoded(page: Page, record: Record, schemas: dict[str, str], origins: dict[str, Origin]) -> Record:
     for part, name in schemas.items():
         from kbroker.client.schemas.encoding import Encoder
 
         if getattr(record, part) is not None:
             encoder = await Encoder.open(page.required_catalog, part, name, page.name)
-            record = encoder.encoded(record, types.get(part, ""), _TO_CONVERT)
+            origin = origins.get(part)
+            decoded_as = origin.type_name if origin else ""
+            record = await with_schemas(
+                partial(
+                    encoder.encoded,
+                    record,
+                    decoded_as,
+                    _TO_CONVERT,
+                    origin if decoded_as else None,
+                    _TO_ACCEPT,
+                )
+            )
     return record
 
 
@@ -151,12 +164,12 @@ async def _send(
     topic: str,
     typed: Record,
     schemas: dict[str, str],
-    types: dict[str, str],
+    origins: dict[str, Origin],
     usual: int | None = None,
 ) -> Response:
     count = await page.partitions_of_target(topic)
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
-    record = await _encoded(page, typed, schemas, types)
+    record = await _encoded(page, typed, schemas, origins)
     back = address("topics", page.name)
     partitioner = selected_partitioner(page)
     if partition is None and record.key is not None:
@@ -168,7 +181,7 @@ async def _send(
     async with Producer(page.cluster, topic, turn=turn, partitioner=partitioner) as producer:
         if partition is None:
             partition = producer.any_partition() if record.key is None else producer.partition_of(record.key)
-        command = page.commands.producing(topic, partition, typed, schemas, types)
+        command = page.commands.producing(topic, partition, typed, schemas, origins)
         if record.value is None and not page.is_confirmed:
             return page.confirm(
                 question=f"Send a tombstone to {topic}?",
