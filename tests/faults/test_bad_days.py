@@ -117,6 +117,8 @@ def test_a_full_disk_is_freed_a_replica_is_repaired_and_a_group_passes_damage(di
     cluster.start(2)
 
     reader.finds_in_log(2)
+    stuck = kbroker("consume", "audit", "-p", 0, "--from", 10, "-e", "-b", cluster.bootstrap_servers, code=1)
+    assert "--topic audit:0 --to 20" in stuck
     reader.types("kbroker dump-log")
     reader.types("kbroker group reset-offsets")
 
