@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from click.testing import CliRunner
 
-from kbroker.cli import kafka_tools, main
+from kbroker.cli import kafka_tools, main, reading
 from kbroker.client.isolation import aborted_batches
 from kbroker.node.node import Node
 from kbroker.protocol.records import RecordBatch, build_batch, record
@@ -45,16 +45,22 @@ def broker() -> Iterator[Broker]:
         yield running
 
 
-def consume(broker: Broker, options: str) -> list[str]:
+@pytest.fixture(autouse=True)
+def no_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The open transaction has no coordinator, so the broker would abort it while the commands wait."""
+    monkeypatch.setattr(reading, "TRANSACTION_SECONDS_MAX", 0)
+
+
+def consume(broker: Broker, options: str, code: int = 0) -> list[str]:
     done = CliRunner().invoke(main, f"consume {TOPIC} -e -b {broker.bootstrap_servers} {options}".split())
-    assert 0 == done.exit_code, done.output
+    assert code == done.exit_code, done.output
     return done.stdout.splitlines()
 
 
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
-        ("", ALL),
+        ("--isolation read_uncommitted", ALL),
         ("--isolation read_committed", COMMITTED),
         ("--isolation read_committed -n 2", ["plain", "committed"]),
         ("--isolation read_committed --from 3", ["again"]),
@@ -68,10 +74,16 @@ def test_consume_prints_what_its_isolation_level_shows(
     assert expected == consume(broker, options)
 
 
+def test_consume_prints_committed_records_by_default_and_fails_at_the_open_transaction(
+    broker: Broker,
+) -> None:
+    assert COMMITTED == consume(broker, "", code=1)
+
+
 def test_a_read_committed_member_commits_no_further_than_the_open_transaction(broker: Broker) -> None:
     assert COMMITTED == consume(broker, "--group careful --isolation read_committed")
 
-    assert ["open", "behind"] == consume(broker, "--group careful")
+    assert ["open", "behind"] == consume(broker, "--group careful --isolation read_uncommitted")
 
 
 @pytest.mark.parametrize(
