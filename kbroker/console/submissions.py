@@ -28,8 +28,9 @@ from sys import getsizeof
 from kbroker.client.cluster import Cluster
 
 FOLLOWS, OPENED = "follows", "opened"
-# The fields that do not say what a form asks for. `facts` holds the state that a confirmation showed.
-_INCIDENTAL = ("form_token", "facts", FOLLOWS, OPENED)
+# The fields that do not say what a form asks for. `facts` holds the state that a confirmation showed. `partitioner`
+# is empty in a form, and set in the answer to that form's question and in the later rounds of a send.
+_INCIDENTAL = ("form_token", "facts", "partitioner", FOLLOWS, OPENED)
 HOLD_MS = 10 * 60_000
 # Above either limit, the changes of the browsers that have been idle the longest are forgotten. The second limit counts
 # the pages of failed changes, and the fields that are kept for "Do it again".

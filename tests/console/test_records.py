@@ -320,6 +320,31 @@ def test_too_few_keys_lead_to_a_question_whose_answer_is_used(broker, visitor, t
     assert "The partitioner must be murmur2 or crc32" in visitor.submit(path, key="k", partitioner="md5").text
 
 
+@pytest.mark.parametrize("action", ["send", "produce"])
+def test_a_form_is_a_repeat_of_the_answer_to_its_partitioner_question(broker, visitor, topic, send, action):
+    target = f"{topic}-crc32"
+    hashed_by_crc32(broker, target, keys=10)
+    for number in range(60):  # so many keys that, once they are sent, the target's partitioner is clear
+        send(b"v", key=b"customer-%d" % number)
+    path, typed, count = {
+        "send": (f"/topics/{topic}/send", {"topic": target}, 60),
+        "produce": (f"/topics/{target}/produce", {"key": "customer-2", "value": "v"}, 1),
+    }[action]
+    form = hidden_fields(visitor.get(path)) | typed
+    asked = visitor.post(path, **form, partitioner="")
+    assert "Send with crc32" in asked.text
+    visitor.follow(visitor.post(path, **hidden_fields(asked), partitioner="crc32"))
+
+    for partitioner in "", "murmur2":
+        repeated = visitor.post(path, **form, partitioner=partitioner)
+        assert (10 + count, 303) == (len(broker.records(target)), repeated.status)
+    held = visitor.follow(repeated)
+
+    again = hidden_fields(held._replace(body=held.body.partition(b'id="repeat"')[2].partition(b"</form>")[0]))
+    visitor.follow(visitor.post(path, **again))
+    assert (10 + 2 * count, "murmur2") == (len(broker.records(target)), again["partitioner"])
+
+
 def test_copies_follow_the_partitioner_of_their_target_or_else_that_of_their_source(broker, visitor, topic):
     source = f"{topic}-crc32"
     empty, filled = (broker.create_topic(f"{topic}-{each}", 6) for each in ("empty", "filled"))
