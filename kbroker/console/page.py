@@ -139,6 +139,7 @@ class Page:
         self.is_unfinished = False
         self._problem: KafkaError | ClientError | None = None
         self._is_rejected = False
+        self._may_be_stored = False
         self._topic_ids: dict[str, str] = {}
         self._facts: list[object] = []
 
@@ -411,11 +412,15 @@ class Page:
     @property
     def may_have_changed(self) -> bool:
         """Whether the brokers were sent a change, and are not known to have rejected all of it."""
-        return self.changes.strongest is not Effect.READ and not self._is_rejected
+        return self.changes.strongest is not Effect.READ and (self._may_be_stored or not self._is_rejected)
 
     def note_failure(self, error: BaseException) -> None:
         """Record the error that ends the request. After a clear rejection, the same form can be submitted again."""
         self._is_rejected = _is_rejection(error)
+
+    def note_possible_write(self) -> None:
+        """Record that an attempt may have stored a record, even if the error that ends the request is a rejection."""
+        self._may_be_stored = True
 
     def note_no_change(self) -> None:
         """Record that the brokers rejected everything, for a handler that renders its own page about the failure."""

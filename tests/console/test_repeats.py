@@ -219,6 +219,27 @@ def test_a_change_with_an_unknown_outcome_is_repeated_only_on_request(faulty, im
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("action", ["produce", "records/0/0/resend"])
+def test_a_rejected_retry_leaves_an_earlier_attempt_in_doubt(faulty, action):
+    topic = faulty.create_topic(f"retried-{action.rpartition('/')[2]}")
+    faulty.produce(topic, b"x")
+    path, typed = f"/topics/{topic}/{action}", {"topic": topic, "value": "x"}
+    with console(faulty.bootstrap_servers, limits=PATIENT | {"console.clusters:RETRY_SECONDS": 1}) as running:
+        visitor = Visitor.with_link(running.link)
+        planned = faulty.error("Produce", "NOT_ENOUGH_REPLICAS", topic=topic, times=None)
+        rejected = visitor.submit(path, **typed)
+        planned.cancel()
+        faulty.lose_response("Produce", topic=topic)
+        planned = faulty.error("Produce", "NOT_ENOUGH_REPLICAS", topic=topic, nth=2, times=None)
+        doubtful = visitor.submit(path, **typed)
+        planned.cancel()
+        repeated = visitor.submit(path, **typed)
+
+    assert [False, True] == ["The change may have been made" in each.text for each in (rejected, doubtful)]
+    assert (2, True) == (len(faulty.records(topic)), HELD in repeated.text)
+
+
+@pytest.mark.slow
 def test_a_send_that_failed_halfway_is_not_restarted_by_a_reload_or_by_back(broker, visitor, topic, send):
     send(b"small", b"x" * 200_000, b"last")
     target = broker.create_topic(f"{topic}-narrow", config={"max.message.bytes": 100_000})

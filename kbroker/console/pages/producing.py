@@ -191,6 +191,9 @@ async def _send(
                 back=back,
             )
         await producer.send(partition, body_of([record], [1]))
+        await producer.settle()  # a failure is raised at the end of the block
+        if producer.last_possibly_stored_line():
+            page.note_possible_write()
     sentence = f"Sent a record to partition {partition} of {topic}."
     return page.done(address("topics", topic), sentence, command, partial(effects.has_records, topic))
 
