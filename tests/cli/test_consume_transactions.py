@@ -1,5 +1,7 @@
 """`kbroker consume` with aborted, open and hanging transactions."""
 
+import re
+
 import pytest
 
 from kbroker.cli import reading
@@ -7,6 +9,7 @@ from kbroker.client import consumer
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 from tests.support.mirrors import begin, transactional
+from tests.support.peers import ROOT
 from tests.support.transactions import leave_hanging
 
 pytestmark = pytest.mark.slow
@@ -78,6 +81,14 @@ def test_a_transaction_that_stays_open_is_named(cli, topic, producer, options, c
 
     assert ["before", "other"] == sorted(done.out.split())
     assert f"the open transaction of '{topic}' holds back {topic}-0 from offset 1." in words(done)
+
+
+def test_the_mirror_guide_does_not_mistake_an_incomplete_copy_for_a_complete_one(cli, topic, producer):
+    guide = (ROOT / "docs/mirror.md").read_text()
+    whole, newer = re.findall(r"\$ kbroker consume orders (.*) --command-config \S+ > ", guide)
+
+    for options in whole, re.sub(r"\d{4}-\S+", "1h", newer):
+        assert "holds back" in cli("consume", topic, *options.split(), code=1).err
 
 
 def test_a_group_commits_what_it_read_and_gets_the_rest_later(
