@@ -205,6 +205,27 @@ def test_a_download_says_what_an_open_transaction_holds_back(faulty, impatient):
     assert [1, 1] == [len(each.body.splitlines()) for each in (without, earlier)]
 
 
+def test_a_download_says_that_it_omits_records_that_could_not_be_searched(visitor, topic, send):
+    send(*[b'{"n": 1}'] * 60, b"\xff", b'{"n": 1}')
+    search = visitor.get(f"/topics/{topic}", by="jmespath", q="value.n")
+
+    asked = visitor.get(search.pressed("Download"))
+
+    assert (409, False) == (asked.status, "transaction" in asked.text)
+    assert all("1 record could not be searched" in each.text for each in (search, asked))
+    assert all("A download omits such records" in each.text for each in (search, asked))
+    assert 61 == len(visitor.get(asked.link("Download without them")).body.splitlines())
+
+
+def test_a_download_names_both_an_open_transaction_and_records_that_could_not_be_searched(faulty, impatient):
+    producer = held_back(faulty, "both")
+
+    asked = impatient.get("/topics/both/download", by="jmespath", q="value.n", until=2)
+    producer.commit_transaction(LIMIT_S)
+
+    assert (True, True) == ("holds back 1 offset" in asked.text, "could not be searched" in asked.text)
+
+
 def test_a_download_waits_for_a_transaction_that_ends(faulty):
     producer = held_back(faulty, "awaited")
     limits = PATIENT | {"console.pages.records:TRANSACTION_SECONDS": 30}

@@ -47,6 +47,8 @@ TAIL_ROWS_MAX = 200
 DOWNLOAD_CHUNK_BYTES = 64 << 10
 # A download waits this long for open transactions to end, because a busy topic nearly always has a short one.
 TRANSACTION_SECONDS, TRANSACTION_POLL_SECONDS = 2.0, 0.1
+# A filtered download first looks for records that it cannot search, until it has this many matches or this time is up.
+CHECKED_MATCHES_MAX, CHECK_SECONDS = 1000, 1.0
 
 
 class Listing(NamedTuple):
@@ -223,28 +225,36 @@ async def entry_of(page: Page) -> Entry:
 
 
 async def download(page: Page) -> Response:
-    """Send the selected records as `kbroker consume --output json --isolation read_committed` prints them.
+    """Send the selected records as `kbroker consume --output json` prints them.
 
-    A file cannot say what it lacks. If a transaction holds records back, a page therefore explains that first.
+    A file cannot say what it lacks. A page therefore explains it first if a transaction holds records back, or if the
+    filter cannot be evaluated on some of the first records. Checking all records would read the selection twice.
     """
     selection = await selection_of(page, await page.cluster.topic(page.name), is_whole=True)
-    if not page.text("partial") and await _stays_held(page, selection):
-        return page.render(
-            "download_held.html", status=409, omissions=selection.omissions(), chosen=chosen_in(page)
-        )
+    is_partial = bool(page.text("partial"))
+    if not is_partial:
+        await _wait_for_transactions(page, selection)
     start = selection.start or dict.fromkeys(selection.partitions, 0)
     # Read one record before streaming starts, because only until then can an error be shown as an error page.
     await Browser(selection.reader).page(start, 1)
-    if selection.wanted is not None and page.has_registry:
-        await selection.browser(backwards=False).page(start, 1, 0)
+    unjudged = unchecked = 0
+    if selection.wanted is not None:
+        browser = selection.browser(backwards=False)
+        found = await browser.page(start, CHECKED_MATCHES_MAX, CHECK_SECONDS)
+        unjudged, unchecked = found.unjudged, browser.offsets_left(found.cursor)
+    omissions = selection.omissions(unjudged)
+    if not is_partial and (omissions.held or omissions.unjudged):
+        return page.render(
+            "download_held.html", status=409, omissions=omissions, unchecked=unchecked, chosen=chosen_in(page)
+        )
     lines = _json_lines(page, selection, start)
     return StreamingResponse(
         lines, headers=_attachment(f"{page.name}.jsonl"), media_type="application/x-ndjson"
     )
 
 
-async def _stays_held(page: Page, selection: Selection) -> bool:
-    """Wait for the transactions that hold back selected records, and return whether one of them is still open."""
+async def _wait_for_transactions(page: Page, selection: Selection) -> None:
+    """Wait briefly for the transactions that hold back selected records, and update the last stable offsets."""
     deadline, bounds = time.monotonic() + TRANSACTION_SECONDS, selection.reader.bounds
     while (held := selection.omissions().held) and time.monotonic() < deadline:
         await asyncio.sleep(TRANSACTION_POLL_SECONDS)
@@ -252,7 +262,6 @@ async def _stays_held(page: Page, selection: Selection) -> bool:
         stables = await known_offsets(page.cluster, places, LATEST, isolation=READ_COMMITTED)
         for (_, partition), stable in stables.items():
             bounds[partition] = bounds[partition]._replace(stable=min(stable, bounds[partition].end))
-    return bool(held)
 
 
 async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncIterator[bytes]:
