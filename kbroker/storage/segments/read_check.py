@@ -7,6 +7,9 @@ A batch must have a valid CRC. The CRC does not cover the base offset, so the ba
 - In a compacted log, it must overlap neither neighbor. Both batches of an overlap are refused, because either may have
   the wrong offset.
 
+The search for an offset passes over a batch whose base offset was corrupted to a lower value. So a read that begins above
+its offset is also refused if the batch before it overlaps its own predecessor. Other gaps are skipped.
+
 Leader epochs are not checked. A mismatch may be the fault of `leader-epoch-checkpoint`, and would then make intact
 records unreadable.
 """
@@ -99,6 +102,14 @@ class _Source(NamedTuple):
         return indexed
 
 
+class _Lowered(NamedTuple):
+    """A batch whose base offset is below the end of the previous batch."""
+
+    place: tuple[int, int]  # its segment's base offset, and its file position
+    path: str
+    skip_to: int  # the base offset of the next batch
+
+
 def keep_intact(
     log: CheckedLog, region: Region, offset: int, *, logged: set[tuple[int, int]], wait: bool
 ) -> None:
@@ -110,8 +121,11 @@ def keep_intact(
     instead of reading from the disk.
     """
     source = _source_of(log, offset, region, wait)
-    place = (source.segment.base, region.at)
+    lowered = _lowered_before(log, region, offset, source)
+    place = (source.segment.base, region.at) if lowered is None else lowered.place
     try:
+        if lowered is not None:
+            raise scan.Damaged(place[1], "a batch overlaps the offsets of the previous batch")
         batches = _with_valid_crc(region, RECHECK_BYTES if place in logged else BYTES_MAX, wait)
         size = _size_in_place(source, batches, offset, gaps=log.may_have_gaps)
     except scan.Damaged as damage:
@@ -120,11 +134,12 @@ def keep_intact(
                 "damaged batch not sent",
                 partition=str(log.tp),
                 offset=offset,
-                skip_to=source.offset_after(region.at, offset),
+                skip_to=source.offset_after(region.at, offset) if lowered is None else lowered.skip_to,
                 see=_MANUAL,
             )
             logged.add(place)
-        raise scan.Damaged(region.at, f"{region.file.path}: {damage.why}") from None
+        path = region.file.path if lowered is None else lowered.path
+        raise scan.Damaged(place[1], f"{path}: {damage.why}") from None
     if size < region.size:
         region.shorten_to(size)
 
@@ -142,7 +157,32 @@ def offset_after_damage(log: CheckedLog, offset: int, *, wait: bool) -> int:
         indexed = () if segment.index is None else segment.index.offsets
         at = bisect_right(indexed, offset - segment.base)
         return min(segment.base + indexed[at], end) if at < len(indexed) else end
-    return offset if region is None else _source_of(log, offset, region, wait).offset_after(region.at, offset)
+    if region is None:
+        return offset
+    source = _source_of(log, offset, region, wait)
+    lowered = _lowered_before(log, region, offset, source)
+    return source.offset_after(region.at, offset) if lowered is None else lowered.skip_to
+
+
+def _lowered_before(log: CheckedLog, region: Region, offset: int, source: _Source) -> _Lowered | None:
+    """Return the batch with a lowered base offset that the search for `offset` passed over to reach `region`, if any."""
+    first_base = source.base_at(region.at)
+    if first_base is None or first_base <= offset:
+        return None
+    segments = log.segments
+    first = max(bisect_right(segments, offset, key=lambda segment: segment.base) - 1, 0)
+    for segment in segments[first : segments.index(source.segment, first) + 1]:
+        stop = region.at if segment is source.segment else min(segment.size, segment.file.size)
+        expected, overlapping = segment.base, None
+        # The search did not meet a broken header, so such a header is before `offset` and hides nothing from this reader.
+        with suppress(scan.Damaged):
+            for batch in scan.walk(
+                segment.file, segment.indexed_position(offset - 1), stop, wait=source.wait
+            ):
+                expected, overlapping = batch.last + 1, batch if batch.base < expected else None
+            if overlapping is not None:
+                return _Lowered((segment.base, overlapping.position), segment.file.path, first_base)
+    return None
 
 
 def _source_of(log: CheckedLog, offset: int, region: Region | None, wait: bool) -> _Source:

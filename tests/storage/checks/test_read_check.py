@@ -120,6 +120,38 @@ def test_overlapping_batches_of_a_compacted_log_are_both_refused(bit, bases):
     assert one.refuses(bases[-1] + 2)
 
 
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize("index_interval", [1, 4096])
+@pytest.mark.parametrize("offset, bit", [(4, 2), (6, 1)], ids=["middle", "last"])
+def test_a_search_does_not_pass_over_a_batch_with_a_lowered_offset(
+    offset, bit, index_interval, policy, caplog
+):
+    one = Stored(cleanup_policy=(policy,), index_interval_bytes=index_interval)
+    one.log.load_index(one.log.segments[0])  # loading would find the damage in the last batches
+    one.flip(offset // 2, 7, bit)
+    one.log.mark_damaged()
+
+    assert one.refuses(offset)
+    assert one.refuses(offset + 1)
+
+    [line] = [each for each in caplog.messages if "damaged batch not sent" in each]
+    assert f"offset={offset} skip_to={offset + 2} " in line
+    assert offset + 2 == read_check.offset_after_damage(one.log, offset, wait=True)
+    assert offset + 2 == one.bases(offset + 2)[0]
+
+
+def test_consumers_still_skip_a_gap_of_a_compacted_log():
+    one = Stored(cleanup_policy=("compact",))
+    one.directory.close()
+    inode = one.disk.find(one.log.segments[0].paths[0])
+    inode.put(bytes(inode.data[3 * BATCH_BYTES :]), 2 * BATCH_BYTES)
+    one.disk.open(one.log.segments[0].paths[0]).truncate(3 * BATCH_BYTES)
+    one.open()
+    one.log.mark_damaged()
+
+    assert [6] == one.bases(4)
+
+
 def test_the_logged_offset_leads_past_a_broken_header(caplog):
     one = Stored()
     one.read(0)
