@@ -114,13 +114,14 @@ def build_services(
         leased=membership.leased,
         require_level=gate.require,
     )
+    catch_up = CatchUp(cluster, scheduler.groups)
     shares = Shares(
         settings=settings,
         cluster=state,
         partitions=partitions,
         groups=groups,
         calls=calls,
-        catch_up=CatchUp(cluster, scheduler.groups),
+        catch_up=catch_up,
         create_topic=create_topic,
         turn=turn,
         scheduler=scheduler,
@@ -159,6 +160,7 @@ def build_services(
         node_id=node_id,
         settings=settings,
         cluster=cluster,
+        catch_up=catch_up,
         calls=calls,
         gate=gate,
         drained=DrainedBrokers(state, clock, settings.kbroker_stop_notice_ms / 1000),

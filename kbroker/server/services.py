@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from kbroker.cluster.log import ReplicatedLog
     from kbroker.config import Settings
     from kbroker.cooperative import Awaited
+    from kbroker.coordination.catch_up import CatchUp
     from kbroker.coordination.feature_gate import FeatureGate
     from kbroker.groups.coordinator import GroupCoordinator
     from kbroker.model import BrokerId
@@ -52,6 +53,7 @@ class Services:
     node_id: BrokerId
     settings: Settings
     cluster: ReplicatedLog
+    catch_up: CatchUp
     calls: Calls
     gate: FeatureGate
     drained: DrainedBrokers

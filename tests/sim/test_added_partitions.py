@@ -3,6 +3,7 @@
 import pytest
 
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.protocol.messages import offsets
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from kbroker.protocol.messages.topics import CreatePartitionsRequest, CreatePartitionsTopic
 
@@ -45,6 +46,61 @@ def test_the_next_coordinator_commits_the_offsets_of_an_addition_that_the_former
     grow(sim, sim.others(coordinator)[0])
 
     assert 0 == sim.wait(sim.client.committed("g", "t", 1))
+
+
+@pytest.fixture
+def follower(sim, coordinator):
+    """A group that reads "t", and its coordinator, which is not the controller."""
+    readers = ((group, read_and_stop(sim, group)) for group in "abcdef")
+    return next((group, found) for group, found in readers if found is not sim.controller())
+
+
+async def fetched(sim, broker, group, index, version=10):
+    """Return the error code and the offset that one OffsetFetch gets for a partition of "t"."""
+    if version < 8:
+        topic = offsets.OffsetFetchRequestTopic(name="t", partition_indexes=[index])
+        request = offsets.OffsetFetchRequest(group_id=group, topics=[topic])
+    else:
+        named = {"name": "t"} if version < 10 else {"topic_id": broker.state.topics["t"].wire_id}
+        topics = [offsets.OffsetFetchRequestTopics(partition_indexes=[index], **named)]
+        request = offsets.OffsetFetchRequest(
+            groups=[offsets.OffsetFetchRequestGroup(group_id=group, topics=topics)]
+        )
+    response = await sim.client.ask(broker, request, version=version)
+    [partition] = (response if version < 8 else response.groups[0]).topics[0].partitions
+    return partition.error_code, partition.committed_offset
+
+
+@pytest.mark.parametrize("version", [7, 9, 10])
+def test_a_coordinator_that_has_not_applied_the_addition_catches_up_for_a_fetch(sim, follower, version):
+    group, lagging = follower
+    sim.isolate(lagging)
+    grow(sim, sim.controller())
+
+    fetch = sim.spawn(fetched(sim, lagging, group, 1, version))
+    sim.run(0.1)
+    assert 1 == len(lagging.state.topics["t"].partitions)
+    sim.heal()
+
+    assert (0, 0) == sim.wait(fetch)
+
+
+def test_only_a_fetch_of_an_unknown_partition_writes_to_the_metadata_log(sim, follower):
+    group, broker = follower
+    sim.run(5)
+    index = broker.applied_index
+
+    assert (0, 5) == sim.wait(fetched(sim, broker, group, 0))
+    assert index == broker.applied_index
+    assert (0, -1) == sim.wait(fetched(sim, broker, group, 1))
+    assert index + 1 == broker.applied_index
+
+
+def test_a_failure_to_catch_up_adds_no_error(sim, follower, monkeypatch):
+    group, broker = follower
+    monkeypatch.setattr(type(broker.node.cluster), "barrier", lambda log, done: None)
+
+    assert (0, -1) == sim.wait(fetched(sim, broker, group, 1))
 
 
 @pytest.mark.parametrize("fault, cure", [("kill", "start"), ("pause", "resume")])

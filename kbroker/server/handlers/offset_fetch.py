@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Work, slices
+from kbroker.cooperative import Steps, Work, slices, wait_for_value
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import NO_MEMBER, FetchedOffsets, Fetcher, Offset
 from kbroker.protocol.messages.offsets import (
@@ -36,7 +36,7 @@ TOPIC_IDS_FROM = 10
 
 def handle_offset_fetch(
     services: Services, call: Call, request: OffsetFetchRequest
-) -> Work[OffsetFetchResponse]:
+) -> Steps[OffsetFetchResponse]:
     """OffsetFetch: v1-10.
 
     Returns the committed offset of each requested partition, or -1 without an error, even if the partition does not exist.
@@ -47,9 +47,33 @@ def handle_offset_fetch(
     v2 null for all topics, top-level error · v5 leader epochs (KIP-320) · v6 flexible · v7 require stable (KIP-447) · v8
     many groups (KIP-709) · v9 member epochs (KIP-848) · v10 topic ids
     """
+    if services.settings.cluster is not None and (yield from _asks_beyond_count(services, call, request)):
+        # Another broker may have told the client about added partitions, in which the group is about to get offset 0.
+        # If catching up fails, the response uses the metadata that this broker has.
+        yield wait_for_value(services.catch_up)
     if call.version >= MANY_GROUPS_FROM:
-        return _many_groups(services, call, request)
-    return _one_group(services, call, request)
+        return (yield from _many_groups(services, call, request))
+    return (yield from _one_group(services, call, request))
+
+
+def _asks_beyond_count(services: Services, call: Call, request: OffsetFetchRequest) -> Work[bool]:
+    """Return whether an authorized client asks for an index beyond the known partitions of an existing topic."""
+    known, by_id = services.cluster.state.topics, call.version >= TOPIC_IDS_FROM
+    for group in request.groups if call.version >= MANY_GROUPS_FROM else (request,):
+        for asked in group.topics or ():
+            name = (
+                _name(services, by_id, asked) if isinstance(asked, OffsetFetchRequestTopics) else asked.name
+            )
+            topic = known.get(name or "")
+            if (
+                topic is not None
+                and max(asked.partition_indexes, default=-1) >= len(topic.partitions)
+                and call.shows(Resource.GROUP, group.group_id)
+                and call.shows(Resource.TOPIC, topic.name)
+            ):
+                return True
+            yield 1
+    return False
 
 
 def _many_groups(services: Services, call: Call, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
