@@ -182,7 +182,7 @@ class Registration:
                 and topic.id == topic_id
                 and self._settings.node_id in topic.partitions[tp.partition].isr
             ):
-                logger.error("damaged log is served: no other replica is in sync", partition=str(tp))
+                logger.error("damaged log is kept: no other replica is in sync", partition=str(tp))
                 self._directory.release_log(tp)  # `open_partitions` reopens the log
             else:
                 self._directory.put_aside(tp, "it is missing records, and will be fetched from its leader")
