@@ -244,8 +244,8 @@ def installed(brokers, voters=3, **notes):
 def turn_off_authorization(load, tmp_path):
     """Run the preflight with these values, next to a ready pod that has authorization. Return its refusal, or None."""
 
-    def run(broker, *values):
-        secured = render_once("replicaCount=1,auth.authorization=true,auth.superUsers={User:ANONYMOUS}")
+    def run(broker, *values, running="auth.authorization=true,auth.superUsers={User:ANONYMOUS}"):
+        secured = render_once(f"replicaCount=1,{running}")
         pod = secured["StatefulSet/kbroker"]["spec"]["template"]
         pod["metadata"]["name"] = "kbroker-0"
         pod["status"] = {"conditions": [{"type": "Ready", "status": "True"}]}
@@ -276,6 +276,24 @@ def test_authorization_is_turned_off_only_without_acls_or_with_the_override(
         )
         monkeypatch.setenv("KAFKA_AUTHORIZER_CLASS_NAME", "StandardAuthorizer")  # as auth.authorization does
         assert turn_off_authorization(broker) is None
+
+
+def test_an_authorizer_is_not_removed_from_override_configuration_while_there_are_acls(
+    turn_off_authorization,
+):
+    running = r"overrideConfiguration.authorizer\.class\.name=" + AUTHORIZER["authorizer.class.name"]
+    with Broker(AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "off"}) as broker:
+        assert turn_off_authorization(broker, running=running) is None
+        importlib.import_module("commands").kbroker("acl", "allow", "shop", "produce", "--topic=orders")
+
+        assert "the cluster has ACLs" in (turn_off_authorization(broker, running=running) or "")
+
+        assert turn_off_authorization(broker, running, running=running) is None
+
+
+def test_the_acls_are_not_listed_if_the_running_pods_have_no_authorizer(turn_off_authorization):
+    with Broker(AUTHORIZER | {"kbroker.audit.log": "off"}) as broker:  # it would refuse the listing
+        assert turn_off_authorization(broker, running="auth.authorization=false") is None
 
 
 def test_authorization_is_not_turned_off_if_the_acls_cannot_be_listed(turn_off_authorization):

@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import tempfile
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -34,9 +35,14 @@ def absent(wanted: dict[str, Any]) -> list[dict[str, Any]]:
 
 def value(option: str) -> str:
     """Return the new value of an option without dashes or underscores in its name, or an empty string."""
-    lines = Path(CONFIG, "server.properties").read_text("utf-8").splitlines()
+    return value_in(Path(CONFIG, "server.properties").read_text("utf-8"), os.environ, option)
+
+
+def value_in(properties: str, variables: Mapping[str, str | None], option: str) -> str:
+    """Return the value of such an option for a broker with this server.properties and these variables."""
+    lines = properties.splitlines()
     in_file = next((line.partition("=")[2] for line in lines if line.startswith(f"{option}=")), "")
-    return os.environ.get("KAFKA_" + option.upper().replace(".", "_"), in_file).strip()
+    return (variables.get("KAFKA_" + option.upper().replace(".", "_"), in_file) or "").strip()
 
 
 def faults(wanted: dict[str, Any]) -> list[str]:

@@ -178,7 +178,7 @@ def check_restore(wanted: Json, installed: Json) -> None:
 
 def check_acls(wanted: Json, installed: Json) -> None:
     """Refuse to turn off authorization while the cluster has ACLs, because the new brokers would not start."""
-    if not variables_of(ready_pods(wanted)).get("KAFKA_AUTHORIZER_CLASS_NAME"):
+    if not any(has_authorizer(pod) for pod in ready_pods(wanted)):
         return
     if options.value("authorizer.class.name") or options.value(WITHOUT_ACLS).lower() == "true":
         return
@@ -196,8 +196,15 @@ def check_acls(wanted: Json, installed: Json) -> None:
     if acls:
         raise Refusal(
             "the cluster has ACLs, so brokers without authorization would not start. Keep "
-            f"auth.authorization=true, or remove the ACLs first with `kbroker acl remove`. {override}"
+            "auth.authorization=true or authorizer.class.name, or remove the ACLs first with "
+            f"`kbroker acl remove`. {override}"
         )
+
+
+def has_authorizer(pod: Json) -> bool:
+    """Return whether a pod has an authorizer, from a variable or from overrideConfiguration."""
+    properties = pod["metadata"].get("annotations", {}).get("kbroker/options", "")
+    return bool(options.value_in(properties, variables_of([pod]), "authorizer.class.name"))
 
 
 def ready_pods(wanted: Json) -> list[Json]:
