@@ -287,6 +287,13 @@ async def offsets_at(
     return await cluster.retry(ask_all)
 
 
+async def known_ranges(cluster: Cluster, places: Iterable[Place]) -> dict[Place, range]:
+    """Return each partition's offsets from its start to its end, omitting partitions as `known_offsets` does."""
+    starts = await known_offsets(cluster, places, EARLIEST)
+    ends = await known_offsets(cluster, starts, LATEST)
+    return {place: range(starts[place], end) for place, end in ends.items()}
+
+
 async def known_offsets(
     cluster: Cluster, places: Iterable[Place], when: int, *, isolation: int = READ_UNCOMMITTED
 ) -> dict[Place, int]:

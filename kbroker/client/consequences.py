@@ -122,7 +122,7 @@ async def consequences_of(
         from kbroker.client.added_partitions import skipping_warnings
 
         lookup = skipping_warnings(cluster, added)
-        found.warnings.extend(await _look_up(cluster, lookup, cluster.short_wait_seconds) or ())
+        found.warnings.extend(await try_lookup(cluster, lookup, cluster.short_wait_seconds) or ())
 
     seconds = None if waits_for_groups else GROUP_LOOKUP_SECONDS
     for change in changes:
@@ -132,8 +132,12 @@ async def consequences_of(
         former = (before or {}).get(DEAD_LETTER_TOPIC)
         if topic := (change.values[DEAD_LETTER_TOPIC] or "").strip():
             if topic not in accepting:
-                accepting[topic] = await _look_up(cluster, _accepts_dead_letters(cluster, topic), seconds)
-            if former and former != topic and await _look_up(cluster, _is_missing(cluster, former), seconds):
+                accepting[topic] = await try_lookup(cluster, _accepts_dead_letters(cluster, topic), seconds)
+            if (
+                former
+                and former != topic
+                and await try_lookup(cluster, _is_missing(cluster, former), seconds)
+            ):
                 former = None  # a topic that does not exist has no dead letters to resend
             found.warnings.extend(_group_warnings(change.name, former, topic, accepting[topic], commands))
         elif (former or before is None) and (
@@ -202,7 +206,7 @@ async def _job_loss(
 
     Return None if the group is known not to exist.
     """
-    exists, waiting = await _look_up(cluster, _group_state(cluster, group), seconds) or (None, 0)
+    exists, waiting = await try_lookup(cluster, _group_state(cluster, group), seconds) or (None, 0)
     if exists is False:
         return None
     if waiting:
@@ -218,14 +222,14 @@ async def _job_loss(
     )
 
 
-async def _look_up(cluster: Cluster, lookup: Awaitable[T], seconds: float | None) -> T | None:
+async def try_lookup(cluster: Cluster, lookup: Awaitable[T], seconds: float | None) -> T | None:
     """Return the result of a lookup, or None if the lookup fails or times out."""
     try:
         async with asyncio.timeout(seconds):
             return await lookup
     except TimeoutError:
         # Close the connection that still waits for the lookup. Responses arrive in order, so that connection would delay
-        # the config change.
+        # the change.
         await cluster.refresh()
         return None
     except (KafkaError, ClientError):
@@ -237,7 +241,7 @@ async def _configs_before(
 ) -> Mapping[str, str] | None:
     if change.before is not None:
         return change.before
-    configs = await _look_up(cluster, admin.describe_configs(cluster, change.kind, change.name), seconds)
+    configs = await try_lookup(cluster, admin.describe_configs(cluster, change.kind, change.name), seconds)
     if configs is None:
         return None
     return {each.name: each.value or "" for each in configs if is_relevant(each.name, each.config_source)}

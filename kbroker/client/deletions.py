@@ -13,15 +13,15 @@ Invariants
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Collection, Iterator, Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from kbroker.client import admin
 from kbroker.client.admin import Place, is_denied
 from kbroker.client.cluster import Cluster
 from kbroker.client.config_sources import OF_THE_TOPIC
-from kbroker.client.errors import ClientError, Denied
+from kbroker.client.consequences import try_lookup
+from kbroker.client.errors import Denied
 from kbroker.client.groups import committed, describe_group, list_groups
 from kbroker.client.lag import Progress, lags_of
 from kbroker.client.resets import obstacle_of_members
@@ -31,8 +31,6 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.security.acls import Operation
 from kbroker.sizes import counted
-
-T = TypeVar("T")
 
 # The time limit of each lookup of the losses. Reading the offsets of thousands of groups can take longer.
 LOOKUP_SECONDS = 2.0
@@ -55,7 +53,7 @@ class _Readers(NamedTuple):
 
 async def check_topic_deletion(cluster: Cluster, names: Sequence[str]) -> dict[str, KafkaError]:
     """Return the obstacle of each existing topic in `names` that is known not to be deletable."""
-    is_enabled = await _look_up(cluster, _is_deletion_enabled(cluster))
+    is_enabled = await try_lookup(cluster, _is_deletion_enabled(cluster), LOOKUP_SECONDS)
     found: dict[str, KafkaError] = {}
     for topic in (await cluster.metadata(list(names), operations=True)).topics:
         name = topic.name or ""
@@ -71,7 +69,7 @@ async def check_topic_deletion(cluster: Cluster, names: Sequence[str]) -> dict[s
 
 async def topic_deletion_warnings(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> list[str]:
     """Return the records and offsets that are lost with these topics, and what else depends on the topics."""
-    counts = await _look_up(cluster, _record_counts(cluster, topics)) or {}
+    counts = await try_lookup(cluster, _record_counts(cluster, topics), LOOKUP_SECONDS) or {}
     readers, warnings = await _readers(cluster), []
     for topic in topics:
         name = topic.name or ""
@@ -87,8 +85,8 @@ async def topic_deletion_warnings(cluster: Cluster, topics: Sequence[MetadataRes
             warnings.append(f"the committed offsets of {_named('group', losing)} in {name} will be deleted")
         if topic.is_internal:
             warnings.append(f"the brokers store group offsets or transaction state in {name}")
-        configs = await _look_up(
-            cluster, admin.describe_configs(cluster, admin.TOPIC, name, [TAKES_DEAD_LETTERS])
+        configs = await try_lookup(
+            cluster, admin.describe_configs(cluster, admin.TOPIC, name, [TAKES_DEAD_LETTERS]), LOOKUP_SECONDS
         )
         if takes_dead_letters({each.name: each.value for each in configs or ()}):
             warnings.append(
@@ -107,7 +105,9 @@ async def check_record_deletion(cluster: Cluster, name: str) -> None:
             ErrorCode.INVALID_TOPIC_EXCEPTION,
             f"cannot delete records from {name}, because the brokers store group or transaction state in it",
         )
-    configs = await _look_up(cluster, admin.describe_configs(cluster, admin.TOPIC, name)) or []
+    configs = (
+        await try_lookup(cluster, admin.describe_configs(cluster, admin.TOPIC, name), LOOKUP_SECONDS) or []
+    )
     state = state_of({each.name: each.value or "" for each in configs if each.config_source == OF_THE_TOPIC})
     policy = next((each.value or "" for each in configs if each.name == "cleanup.policy"), "")
     if state.is_mirrored:
@@ -181,14 +181,11 @@ async def _record_counts(cluster: Cluster, topics: Sequence[MetadataResponseTopi
         for topic in topics
         if all(part.leader_id >= 0 for part in topic.partitions)
     }
-    starts = await admin.known_offsets(
-        cluster, [at for some in places.values() for at in some], admin.EARLIEST
-    )
-    ends = await admin.known_offsets(cluster, starts, admin.LATEST)
+    ranges = await admin.known_ranges(cluster, [at for some in places.values() for at in some])
     return {
-        name: sum(ends[at] - starts[at] for at in some)
+        name: sum(len(ranges[at]) for at in some)
         for name, some in places.items()
-        if all(at in ends for at in some)
+        if all(at in ranges for at in some)
     }
 
 
@@ -201,19 +198,7 @@ async def _readers(cluster: Cluster) -> _Readers:
         is_complete = len(found) == len(listed) and not cluster.silent
         return _Readers({group: rows for group, (_, rows) in found.items()}, is_complete)
 
-    return await _look_up(cluster, ask()) or _Readers({}, is_complete=False)
-
-
-async def _look_up(cluster: Cluster, lookup: Awaitable[T]) -> T | None:
-    """Return the result of a lookup, or None if it fails or times out."""
-    try:
-        async with asyncio.timeout(LOOKUP_SECONDS):
-            return await lookup
-    except TimeoutError:
-        await cluster.refresh()  # closes the connection that still waits, which would delay the deletion
-        return None
-    except (KafkaError, ClientError):
-        return None
+    return await try_lookup(cluster, ask(), LOOKUP_SECONDS) or _Readers({}, is_complete=False)
 
 
 def _named(noun: str, names: Collection[str]) -> str:

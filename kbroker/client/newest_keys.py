@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from kbroker.client.admin import EARLIEST, LATEST, Place, offsets_at
+from kbroker.client.admin import EARLIEST, LATEST, Place, is_denied, offsets_at
 from kbroker.client.batches import body_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
@@ -81,9 +81,8 @@ class _Sample:
 
     async def take(self) -> None:
         [found] = (await self._cluster.metadata([self._topic], operations=True)).topics
-        self._partitions, rights = len(found.partitions), found.topic_authorized_operations
-        # A negative value means that the broker did not report the authorized operations.
-        if self._partitions < 2 or (rights >= 0 and not rights >> Operation.READ & 1):
+        self._partitions = len(found.partitions)
+        if self._partitions < 2 or is_denied(found, Operation.READ):
             return
         led: dict[int, list[int]] = defaultdict(list)
         for each in sorted(found.partitions, key=lambda each: each.partition_index):

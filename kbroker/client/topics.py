@@ -10,7 +10,7 @@ from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.config_sources import OF_THE_TOPIC
 from kbroker.client.tiers import tiers_of
-from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE, TopicState, mirror_mark, state_of
+from kbroker.config.topic_state import MIRROR_SOURCE, TopicState, mirror_mark
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import uuid_text
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
@@ -75,11 +75,6 @@ async def mirroring_of(cluster: Cluster, name: str) -> str | None:
             "again, delete it"
         )
     return f"{name} follows the cluster {mark.cluster_id}, and is read-only until `kbroker mirror promote` promotes it"
-
-
-async def topic_state(cluster: Cluster, name: str) -> TopicState:
-    """Return a topic's restore or mirroring state. If its configs cannot be read, the topic counts as open to clients."""
-    return state_of(await _own_configs(cluster, name, [MIRROR_SOURCE, RESTORE_SOURCE]))
 
 
 async def _own_configs(cluster: Cluster, topic: str, names: Iterable[str]) -> dict[str, str]:

@@ -52,6 +52,5 @@ def offsets_digest(offsets: Mapping[admin.Place, int]) -> str:
 async def _record_counts(topic: str, cluster: Cluster) -> list[int | None]:
     """Return the number of offsets in each partition, or None where it is unknown."""
     places = [(topic, part.partition_index) for part in (await cluster.topic(topic)).partitions]
-    starts = await admin.known_offsets(cluster, places, admin.EARLIEST)
-    ends = await admin.known_offsets(cluster, starts, admin.LATEST)
-    return [ends[place] - starts[place] if place in ends else None for place in places]
+    ranges = await admin.known_ranges(cluster, places)
+    return [len(ranges[place]) if place in ranges else None for place in places]

@@ -40,16 +40,16 @@ class Draft:
                 f"records larger than {EDITED_BYTES_MAX >> 20} MiB cannot be edited here. Download the "
                 "record, and send it with `kbroker produce TOPIC FILE`"
             )
-        decoded = decoder.value(record)
-        key_schema, value_schema = _schema_of(decoder.key(record)), _schema_of(decoded)
+        decoded_key, decoded = decoder.key(record), decoder.value(record)
+        key_schema, value_schema = _schema_of(decoded_key), _schema_of(decoded)
         # The types and meanings that an edited key and value must keep, even if another schema is entered.
         self.origins = {
             part: Origin(each.schema_id, each.type_name, each.fingerprint)
-            for part, each in (("key", decoder.key(record)), ("value", decoded))
+            for part, each in (("key", decoded_key), ("value", decoded))
             if each and _schema_of(each)
         }
         if key_schema:
-            key = _json_of(decoder.key(record), indent=-1)
+            key = _json_of(decoded_key, indent=-1)
         # Confluent's magic byte and schema id, if the value is plain JSON after that prefix
         self.frame = b""
         if value_schema:

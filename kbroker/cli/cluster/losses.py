@@ -8,7 +8,7 @@ from kbroker.cli.arguments import topics_argument
 from kbroker.cli.common import Failure, Session, name_silent_brokers, remote, yes_option
 from kbroker.cli.help_layout import Command
 from kbroker.cli.output import printable
-from kbroker.cli.questions import Action, Question, action_for
+from kbroker.cli.questions import is_asking
 
 
 @click.command("accept-loss", cls=Command)
@@ -32,7 +32,7 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
 
     accepted: list[str] = []
     async with session.cluster() as cluster:
-        needs_answer = action_for(Question.ON_TERMINAL, yes=session.yes) is not Action.PROCEED
+        needs_answer = is_asking(yes=session.yes)
         if needs_answer and not any(
             each.topic in topics or not topics for each in await lost_partitions(cluster)
         ):

@@ -8,7 +8,6 @@ topic's *incarnation*, and `Selection.cursor` ignores the cursors of another inc
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -22,8 +21,10 @@ from kbroker.client.errors import ClientError
 from kbroker.client.log_reader import BULK_BYTES, Bounds, LogReader
 from kbroker.client.positions import Position, offsets_of
 from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
+from kbroker.client.topics import id_of
 from kbroker.console.page import Leaderless, Page
 from kbroker.console.record_form import bytes_of_hex
+from kbroker.console.submissions import digest_of
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.times import MILLISECONDS_FROM
 
@@ -119,8 +120,7 @@ async def selection_of(
     bulk_bytes = 0 if wanted is None else BULK_BYTES
     reader = await LogReader.open(page.cluster, page.name, partitions, bulk_bytes=bulk_bytes)
     start = await _apply_range(page, reader) if has_range else None
-    identity = f"{page.cluster.cluster_id} {topic.topic_id!r}"
-    incarnation = hashlib.sha256(identity.encode()).hexdigest()[:12]
+    incarnation = digest_of(page.cluster.cluster_id, id_of(topic))
     is_recreated = page.text("incarnation") not in ("", incarnation)
     selection = Selection(reader, partitions, decoder, wanted, start, incarnation, is_recreated)
     if is_whole and selection.silent:

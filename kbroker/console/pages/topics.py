@@ -272,12 +272,11 @@ async def empty(page: Page) -> Response:
     command, back = page.commands.of("topic delete-records", name, "--before", "end"), address("topics", name)
     await deletions.check_record_deletion(page.cluster, name)
     places = [(name, part.partition_index) for part in topic.partitions]
-    starts = await admin.known_offsets(page.cluster, places, admin.EARLIEST)
-    ends = await admin.known_offsets(page.cluster, starts, admin.LATEST)
-    if missing := sorted(index for _, index in set(places) - ends.keys()):
+    ranges = await admin.known_ranges(page.cluster, places)
+    if missing := sorted(index for _, index in set(places) - ranges.keys()):
         words = f"no record was deleted: partition {missing[0]} of {name} has no reachable leader"
         raise Leaderless(f"{words}. Try again when the overview shows the partition as healthy")
-    cuts = {place[1]: range(starts[place], end) for place, end in ends.items()}
+    cuts = {index: offsets for (_, index), offsets in ranges.items()}
     if page.is_confirmed:
         before = {index: cut.stop for index, cut in cuts.items()}
         _raise_refusal(name, await maintenance.delete_records(page.cluster, name, before))
