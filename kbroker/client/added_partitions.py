@@ -64,7 +64,7 @@ async def skipping_warnings(cluster: Cluster, added: Mapping[str, int]) -> list[
     return [
         _warning(topic, names, reason)
         for topic, count in added.items()
-        for reason, names in _unhelped(
+        for reason, names in _groups_at_risk(
             groups, topic, count, shards=shards, is_kbroker=is_kbroker, on_old=on_old
         )
     ]
@@ -91,7 +91,7 @@ async def _shard_count(cluster: Cluster) -> int:
     return 1
 
 
-def _unhelped(
+def _groups_at_risk(
     groups: list[tuple[Description, list[Progress]]],
     topic: str,
     added: int,

@@ -15,7 +15,7 @@ from kbroker.security.acls import Operation
 
 _SEGMENT_MS, _TIMESTAMP_TYPE = "segment.ms", "message.timestamp.type"
 # A broker may not have heard of a topic that was just created.
-_COMING = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
+_NOT_YET_KNOWN = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
 
 
 class Expiry(NamedTuple):
@@ -40,7 +40,7 @@ async def expiry_of(cluster: Cluster, topic: str) -> Expiry | None:
         return None
     try:
         configs = await cluster.retry(
-            lambda: admin.describe_configs(cluster, admin.TOPIC, topic), also=_COMING
+            lambda: admin.describe_configs(cluster, admin.TOPIC, topic), also=_NOT_YET_KNOWN
         )
     except TooOld:
         return None

@@ -92,8 +92,8 @@ class _Sample:
                 self.is_late = True
         await all_of(self.begin(leader, indexes) for leader, indexes in islice(led.items(), LEADERS_MAX))
         of_values = evidence_in(self.values, self._partitions)
-        is_open = of_values.partitioner == MURMUR2 and of_values.only_murmur2 <= of_values.only_crc32
-        if is_open and (of_values.keys or self._tombstones):
+        is_undecided = of_values.partitioner == MURMUR2 and of_values.only_murmur2 <= of_values.only_crc32
+        if is_undecided and (of_values.keys or self._tombstones):
             await all_of(
                 self._read(leader, _LARGE)
                 for leader, offsets in self._offsets.items()

@@ -32,7 +32,7 @@ def place_in(
         raise KafkaError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
             f"Unable to replicate the partition {replication_factor} time(s): only {len(takers)} broker(s) are "
-            f"neither cordoned nor being removed. {_how_to_get_takers(state)}",
+            f"neither cordoned nor being removed. {_advice_on_excluded_brokers(state)}",
         )
     brokers = [broker for broker in takers if not broker.fenced]
     fenced = [broker for broker in takers if broker.fenced]
@@ -44,16 +44,16 @@ def place_in(
     return placed
 
 
-def _how_to_get_takers(state: StateView) -> str:
+def _advice_on_excluded_brokers(state: StateView) -> str:
     """Return the sentences that name the brokers that take no replicas, and the fix."""
-    closed = sorted(id for id in state.brokers if not state.takes_replicas(id))
+    excluded = sorted(id for id in state.brokers if not state.takes_replicas(id))
     sentences = []
-    if cordoned := [id for id in closed if id not in state.intents.leaving]:
+    if cordoned := [id for id in excluded if id not in state.intents.leaving]:
         sentences.append(
             f"{_brokers_are(cordoned)} cordoned. To uncordon broker {cordoned[0]}, run "
             f"`kbroker config set broker {cordoned[0]} cordoned.log.dirs=`."
         )
-    if leaving := [id for id in closed if id in state.intents.leaving]:
+    if leaving := [id for id in excluded if id in state.intents.leaving]:
         sentences.append(
             f"{_brokers_are(leaving)} being removed. To keep broker {leaving[0]}, run "
             f"`kbroker cluster remove {leaving[0]} --cancel`."

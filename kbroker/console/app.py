@@ -59,9 +59,8 @@ class Use(Enum):
 
     ENTER = auto()  # open to anyone, for logging in and out
     READ = auto()  # requires the console token or a login
-    CHANGE = (
-        auto()
-    )  # like READ, but also requires a writable console, and the CSRF token. A POST takes effect once
+    # Like READ, but also requires a writable console and the CSRF token. A POST takes effect once.
+    CHANGE = auto()
 
 
 class Row(NamedTuple):

@@ -75,10 +75,8 @@ class Commands:
     def consuming(self, topic: str, partition: int, offset: int, *, has_schema: bool) -> str:
         """Return the command that prints a record."""
         place = ["--partition", str(partition), "--from", str(offset), "--max-records", "1"]
-        place += [
-            "--isolation",
-            "read_uncommitted",
-        ]  # the record may belong to an open or aborted transaction
+        # The record may belong to an open or aborted transaction.
+        place += ["--isolation", "read_uncommitted"]
         return self.of("consume", topic, *place, "--output", "json", *self._registry * has_schema)
 
     def producing(

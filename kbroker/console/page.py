@@ -129,9 +129,8 @@ class Page:
         self.holder = console.visitors.by_token_cookie(self._cookie("token"))
         self.person = console.visitors.by_login_cookie(self._cookie("login"))
         self.now_ms = time.time_ns() // 1_000_000
-        self.changes = Changes(
-            console.clusters.settings.changes.read_only_by
-        )  # the requests that a form has sent
+        # The requests that a form has sent.
+        self.changes = Changes(console.clusters.settings.changes.read_only_by)
         # What `run_once` remembers about the change that a form makes. See `Change`.
         self.result: Done | None = None
         self.change_id = secrets.token_hex(8) if self.is_post else ""

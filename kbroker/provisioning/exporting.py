@@ -22,7 +22,7 @@ from kbroker.config.units import is_ambiguous, number_of, unit_of
 from kbroker.provisioning import pruning
 from kbroker.provisioning.acl_entries import acls_in
 from kbroker.provisioning.definitions import Definitions, WrongDefinition
-from kbroker.provisioning.reading import SectionRefused, is_no_default, read_cluster
+from kbroker.provisioning.reading import SectionRefused, differs_from_default, read_cluster
 from kbroker.provisioning.values import FLAGS, Value
 from kbroker.security.acls import WILDCARD, Acl, Operation, Pattern, Permission, Resource
 
@@ -84,7 +84,11 @@ def yaml_of(definitions: Definitions) -> str:
                 # People maintain this file, so it omits the values that nearly every cluster has.
                 **_block(
                     "inherited",
-                    {name: value for name, value in topic.inherited.items() if is_no_default(name, value)},
+                    {
+                        name: value
+                        for name, value in topic.inherited.items()
+                        if differs_from_default(name, value)
+                    },
                 ),
             }
             for topic in definitions.topics

@@ -156,7 +156,7 @@ async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> l
             topics[name].configs[config.name] = config.value
         elif config.name in RETENTION_CONFIGS and TOPIC_OPTIONS[config.name].refusal(config.value) is None:
             topics[name].inherited[config.name] = config.value
-        elif only is None and is_no_default(
+        elif only is None and differs_from_default(
             config.name, config.value, is_set=config.config_source in _SET_ON_BROKER
         ):
             state.inherited[config.name] = config.value
@@ -204,7 +204,7 @@ async def _dead_letter_topics(cluster: Cluster, only: Definitions, state: State)
     }
 
 
-def is_no_default(name: str, value: str, *, is_set: bool = True) -> bool:
+def differs_from_default(name: str, value: str, *, is_set: bool = True) -> bool:
     """Return whether an inherited topic config differs from kbroker's default. Return `is_set` for an unknown config.
 
     The config source is not reliable, because Kafka reports a value derived from log.retention.hours as a default.

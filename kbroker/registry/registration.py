@@ -101,7 +101,7 @@ def case_of(state: State, subject: str, submission: Submission) -> Case:
     versions = state.versions(subject)
     content = _with_fixed_references(state, submission.content)
     if mode != IMPORT:
-        latest = _renumbered(versions[-1].content, _following(state, subject)) if versions else None
+        latest = _renumbered(versions[-1].content, _next_version(state, subject)) if versions else None
         content = _with_inherited(content, latest, config)
     holders = state.with_id(submission.id) if submission.id else []
     holder = stored_source_of(state, holders[0].content) if holders else None
@@ -166,7 +166,7 @@ def register(
         return Change([], verdict.equal)
     check_writable(state, subject)
     content = verdict.contents[0]
-    following = _following(state, subject)
+    following = _next_version(state, subject)
     skips: Sequence[str] = ()
     if state.mode(subject) == IMPORT:
         _check_import(state, subject, submission, verdict)
@@ -187,7 +187,7 @@ def register(
     return Change([records.of_version(version), *noted], version)
 
 
-def _following(state: State, subject: str) -> int:
+def _next_version(state: State, subject: str) -> int:
     """Return the number of a subject's next version."""
     return max((version.number for version in state.versions(subject, deleted=True)), default=0) + 1
 

@@ -22,8 +22,8 @@ logger = logs.get_logger("storage")
 
 # A failed removal is retried after this time.
 RETRY_MS = 5000
-# Unless the cause is a lack of space, descriptors or memory, the delay doubles up to this limit. Such a cause, for
-# example a missing permission, lasts until an operator fixes it.
+# After an error that only an operator can fix, such as a missing permission, the delay doubles up to this limit. It
+# stays the same after a lack of space, descriptors or memory.
 RETRY_MS_MAX = 60_000
 # The maximum number of removals to start in one loop iteration. A limit is needed because all folders of a deleted
 # topic become due at the same time.

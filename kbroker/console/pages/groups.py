@@ -79,9 +79,8 @@ class Discards(NamedTuple):
     search: str = ""  # the JMESPath expression that finds this group's records in the dead-letter topic
     resent: Sequence[Letter] = ()  # the dead letters in `newest` whose original records were resent
     verified: Sequence[Letter] = ()  # the dead letters in `newest` whose headers the brokers confirm
-    unsent: Letter | None = (
-        None  # the newest dead letter whose original record was not resent, also beyond `newest`
-    )
+    # The newest dead letter whose original record was not resent. It may be older than those in `newest`.
+    unsent: Letter | None = None
     is_checked: bool = False  # whether the search for `unsent` was completed
 
 

@@ -227,8 +227,9 @@ async def entry_of(page: Page) -> Entry:
 async def download(page: Page) -> Response:
     """Send the selected records as `kbroker consume --output json` prints them.
 
-    A file cannot say what it lacks. A page therefore explains it first if a transaction holds records back, or if the
-    filter cannot be evaluated on some of the first records. Checking all records would read the selection twice.
+    A file cannot say which records it omits. A page therefore explains that first if a transaction holds records
+    back, or if the filter cannot be evaluated on some of the first records. Checking all records would read the
+    selection twice.
     """
     selection = await selection_of(page, await page.cluster.topic(page.name), is_whole=True)
     is_partial = bool(page.text("partial"))

@@ -71,9 +71,8 @@ def compile_files(text: str, references: Mapping[str, str], *, is_stored: bool) 
 class _Compilation:
     def __init__(self, references: Mapping[str, str]) -> None:
         self._references = references
-        self._shadowed: set[tuple[str, str]] = (
-            set()
-        )  # each path, with a first word of its shadowed option names
+        # The file path and the first word of each shadowed option name.
+        self._shadowed: set[tuple[str, str]] = set()
         self._paths: dict[str, str] = {}  # import name -> the path that protoc sees
         self._waiting: list[tuple[str, str]] = []
         self._texts = {_ROOT: f'syntax = "proto3"; import public "{_MAIN}";'.encode()}
