@@ -10,7 +10,7 @@ from kbroker.cli import positions
 from kbroker.cli.arguments import complete_topics, group_argument
 from kbroker.cli.common import Failure, Session, remote, yes_option
 from kbroker.cli.help_layout import Command
-from kbroker.cli.output import NUMBER, Column, Table, did_you_mean, json_field, printable, prints
+from kbroker.cli.output import NUMBER, PROSE, Column, Table, did_you_mean, json_field, printable, prints
 from kbroker.client.position_text import AS_A_TIME, LIKE_A_TIME_FROM
 from kbroker.client.positions import Position
 from kbroker.client.resets import NoSuchGroup, NothingCommitted, check_topics, plan_reset
@@ -28,6 +28,7 @@ RESETS = Table(
     _PARTITION,
     Column("from", "from", "The committed offset before the reset.", NUMBER),
     Column("to", "to", "The new offset.", NUMBER),
+    Column("effect", "effect", "The offsets that the reset skips or repeats, in words.", PROSE),
     json_field("asked", "The requested offset, which may be outside the log."),
     under="offsets",
 )
@@ -118,7 +119,8 @@ async def reset_offsets(
                 raise Failure(printable(obstacle))
             await groups.commit(cluster, group, new)
     rows = [
-        _place_fields(place) | {"from": old.get(place), "to": new[place], "asked": asked.get(place)}
+        _place_fields(place)
+        | {"from": old.get(place), "to": new[place], "effect": plan.effect(place), "asked": asked.get(place)}
         for place in sorted(new)
     ]
     fields = {"group": group, "executed": execute, "obstacle": obstacle, "notices": notices}

@@ -15,6 +15,10 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import Operation
 
 IDLE_STATES = ("Empty", "Dead")
+SHARE_GROUP_REPEATS = (
+    "a reset of a share group discards its acknowledgements, so all records from the new offset onward are "
+    "delivered again, including those that were already accepted or rejected"
+)
 
 
 class NothingCommitted(ClientError):
@@ -32,8 +36,23 @@ class Reset(NamedTuple):
     new: dict[Place, int]
     asked: dict[Place, int]  # the explicitly requested offsets, which `new` clamps to each partition's log
     obstacle: str | None
-    notices: list[str]  # messages about skipped topics and discarded dead letters
+    notices: list[str]  # messages about skipped topics, and what a share group loses
     creates_group: bool
+
+    def effect(self, place: Place) -> str:
+        """Describe which offsets of a partition the reset skips or repeats."""
+        return effect_of_move(self.old.get(place), self.new[place])
+
+
+def effect_of_move(old: int | None, new: int) -> str:
+    """Describe a move from the committed offset `old`, such as "skips offsets 3 to 7"."""
+    if old is None:
+        return f"starts at offset {new}"
+    if old == new:
+        return f"resumes at offset {new}"
+    first, last = min(old, new), max(old, new) - 1
+    offsets = f"offset {first}" if first == last else f"offsets {first} to {last}"
+    return f"{'skips' if old < new else 'repeats'} {offsets}"
 
 
 async def plan_reset(
@@ -67,7 +86,7 @@ async def plan_reset(
         asked = shifted(wanted, old, to)
         new = await within_logs(cluster, asked)
     if described.kind == SHARE:
-        notices += await _notices_of_dropped_letters(cluster, group, new)
+        notices += [SHARE_GROUP_REPEATS, *await _notices_of_dropped_letters(cluster, group, new)]
     return Reset(old, new, asked, obstacle_of_members(described), notices, is_new)
 
 

@@ -117,7 +117,9 @@ def test_reset_offsets_changes_nothing_without_execute(cli, filled, group):
     cli("consume", filled, "-g", group, "-e")
 
     planned = cli("group", "reset-offsets", group, "--to", "beginning")
-    assert [[filled, str(partition), "3", "0"] for partition in range(3)] == planned.rows
+    assert [
+        [filled, str(partition), "3", "0", "repeats offsets 0 to 2"] for partition in range(3)
+    ] == planned.rows
     assert "nothing has been changed yet. Add --execute to apply the reset\n" == planned.err
     assert [] == cli("consume", filled, "-g", group, "-e").out.split()
 
@@ -133,11 +135,21 @@ def test_reset_offsets_changes_nothing_without_execute(cli, filled, group):
         "-o",
         "json",
     )
-    assert {"topic": filled, "partition": 1, "from": 3, "to": 0, "asked": None} == done.json["offsets"][0]
+    moved = {"from": 3, "to": 0, "effect": "repeats offsets 0 to 2", "asked": None}
+    assert {"topic": filled, "partition": 1, **moved} == done.json["offsets"][0]
     assert ["1-0", "1-1", "1-2"] == cli("consume", filled, "-g", group, "-e").out.split()
 
     cli("group", "reset-offsets", group, "--by", "-1", "--execute")
     assert ["0-2", "1-2", "2-2"] == sorted(cli("consume", filled, "-g", group, "-e").out.split())
+
+
+def test_a_preview_names_the_offsets_that_are_skipped_or_repeated(cli, filled, group):
+    def effect(to, *more):
+        return cli("group", "reset-offsets", group, "--topic", f"{filled}:0", "--to", to, *more).rows[0][4]
+
+    assert "starts at offset 1" == effect(1, "--execute")
+    expected = ["repeats offset 0", "resumes at offset 1", "skips offset 1", "skips offsets 1 to 2"]
+    assert expected == [effect(to) for to in range(4)]
 
 
 @pytest.mark.parametrize(

@@ -213,7 +213,9 @@ def test_offsets_of_a_group_are_moved_and_forgotten(kbroker: Callable[..., str],
     assert ["0", "1", "2", "3"] == kbroker("consume", topic, "-g", topic, "-e").split()
     assert [] == kbroker("consume", topic, "-g", topic, "-e").split()
 
-    assert f"{topic}\t0\t4\t1\n" == kbroker("group", "reset-offsets", topic, "--to", 1)
+    assert f"{topic}\t0\t4\t1\trepeats offsets 1 to 3\n" == kbroker(
+        "group", "reset-offsets", topic, "--to", 1
+    )
     kbroker("group", "reset-offsets", topic, "--by", -2, "--execute")
     assert ["2", "3"] == kbroker("consume", topic, "-g", topic, "-e").split()
     assert "lag" in json.loads(kbroker("group", "describe", topic, "-o", "json"))

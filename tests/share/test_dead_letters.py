@@ -147,9 +147,10 @@ def test_a_reset_warns_only_if_it_skips_a_record_whose_letter_waits(scene):
     def notices(offset):
         return json.loads(scene.command(f"group reset-offsets jobs --to {offset} -o json").stdout)["notices"]
 
-    [notice] = notices(2)
+    [repeats, notice] = notices(2)
+    assert "delivered again, including those that were already accepted or rejected" in repeats
     assert notice.startswith("jobs-0: the skipped records from offset 1 onward will get no dead letters")
-    assert [] == notices(1)
+    assert [repeats] == notices(1)
 
 
 def test_the_log_the_metrics_and_group_describe_say_why_letters_wait(scene, caplog):
