@@ -94,6 +94,7 @@ APIS: dict[int, tuple[str, str]] = {
     27505: ("own", "CreateRestorePoint"),
     27506: ("own", "RestoreRecords"),
     27507: ("own", "ReplaceOffsets"),
+    27508: ("own", "ResetRunningGroup"),
     27510: ("own", "DescribeDeadLetters"),
     27511: ("own", "DescribeRetries"),
     27520: ("own", "DescribeLostPartitions"),

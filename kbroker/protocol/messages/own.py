@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from enum import IntEnum, StrEnum
+
 from kbroker.protocol.wire import (
     INT32,
     INT64,
@@ -313,6 +315,98 @@ class ReplaceOffsetsResponse(Message, key=27507, valid="0", flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
+
+
+# The maximum number of partitions in each list of a ResetRunningGroup request. The broker checks and writes their offsets
+# without yielding to the event loop.
+RESET_PARTITIONS_MAX = 5000
+# During the reset of a running group, a member that does not respond for this long is removed. A member that is blocked in
+# its handler would otherwise hold up the group for its max.poll.interval.ms.
+RESET_RESPONSE_SECONDS = 30
+# The reset of a running group is cancelled if its offsets cannot be written within this time.
+RESET_TIMEOUT_SECONDS = 120
+
+
+class ResetAction(IntEnum):
+    """What a ResetRunningGroup request asks for."""
+
+    VALIDATE = 0  # make the checks of START, and change nothing
+    START = 1  # acts as STATUS if the reset has already started on this coordinator
+    STATUS = 2
+
+
+class ResetState(StrEnum):
+    """Why the reset of a running group is refused, or how far it has come."""
+
+    UNSUPPORTED = "unsupported"  # refused: partitions cannot be withheld from this kind of group
+    BUSY = "busy"  # refused: another reset is in progress
+    UNCOMMITTED = "uncommitted"  # refused: a rebalance could skip records in other partitions
+    PASSED = "passed"  # refused: the group has passed a forward move since the preview
+    READY = "ready"  # the validation found no obstacle
+    REVOKING = "revoking"  # started, but not written yet
+    WRITTEN = "written"
+    CANCELLED = "cancelled"  # no requested offset was written
+    UNCONFIRMED = "unconfirmed"  # the write failed or timed out, but may still take effect
+    UNKNOWN = "unknown"  # this coordinator has no reset with the id
+
+
+class ResetPlace(Struct):
+    topic: str = string()
+    partition: int = int32()
+
+
+class ResetOffset(Struct):
+    topic: str = string()
+    partition: int = int32()
+    offset: int = int64()
+    previewed_offset: int = int64(default=-1)  # the committed offset that the preview saw, or -1 for none
+
+
+class ResetRunningGroupRequest(Message, key=27508, valid="0", flexible=0):
+    """Validates, starts or reports on a reset of the offsets of a group that has members."""
+
+    group_id: str = string()
+    action: int = int8()  # a `ResetAction`
+    reset_id: bytes = uuid()  # chosen by the client
+    offsets: list[ResetOffset] = array(ResetOffset)
+    # Other partitions that never held a record. Those that are assigned and have no committed offset get offset 0.
+    never_written: list[ResetPlace] = array(ResetPlace)
+
+
+class ResetMember(Struct):
+    member_id: str = string()
+    instance_id: str | None = string(nullable="0+", default=None)
+    client_id: str = string()
+    client_host: str = string()
+
+
+class ResetPartition(Struct):
+    topic: str = string()
+    partition: int = int32()
+    offset: int = int64()
+    # The offset that the write replaced or, before the write, the committed offset at the start. -1 for none.
+    old_offset: int = int64(default=-1)
+    is_fetched: bool = boolean()  # whether the partition's holder has fetched the new offset
+    first_commit: int = int64(default=-1)  # the first later commit that differs from the new offset
+    # The first later commit that is below the new offset, or that replaced it before it was fetched.
+    conflicting_commit: int = int64(default=-1)
+    conflicting_member: ResetMember | None = struct(ResetMember, nullable="0+")
+    former_holder: ResetMember | None = struct(ResetMember, nullable="0+")  # the holder at the start
+    is_former_holder_gone: bool = boolean()  # whether that member has left the group, or was removed
+    holder: ResetMember | None = struct(ResetMember, nullable="0+")
+
+
+class ResetRunningGroupResponse(Message, key=27508, valid="0", flexible=0):
+    """A refusal is reported in `state`, without an error code."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    error_message: str | None = string(nullable="0+", default=None)
+    state: str = string()  # a `ResetState`
+    reason: str = string()  # explains UNSUPPORTED, CANCELLED and UNCONFIRMED
+    # The assigned partitions outside the reset that have no committed offset. Empty once the reset has started.
+    uncommitted: list[ResetPlace] = array(ResetPlace)
+    partitions: list[ResetPartition] = array(ResetPartition)
 
 
 class DescribeDeadLettersRequest(Message, key=27510, valid="0", flexible=0):
