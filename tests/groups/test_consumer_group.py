@@ -87,6 +87,19 @@ def test_a_revocation_is_resent_until_the_member_acknowledges_it(house, restart)
     assert [None, None] == [a.acknowledge().assignment, a.beat().assignment]
 
 
+def test_the_revocation_of_a_whole_topic_is_resent():
+    house = consumer_house(partitions=1)
+    house.create("u", 1)
+    a = Consumer(house, "a", topics=frozenset("tu")).join()
+    converge(a)
+    Consumer(house, "b", topics=frozenset("u")).join()
+    assert {("t", 0)} == places(house, lose_response(a).assignment)
+
+    a.acknowledge()
+
+    assert {("t", 0)} == places(house, a.assignment)
+
+
 @pytest.mark.parametrize("restart", [False, True])
 def test_released_partitions_are_resent_until_the_member_acknowledges_them(house, restart):
     a, b = Consumer(house, "a").join(), Consumer(house, "b").join()

@@ -131,6 +131,16 @@ def _store_only_the_first_start_offset(write_out, share):
         return write_out(share)
 
 
+@_wraps("reopening-counts-as-the-write", SharePartition, "_reopened")
+def _answer_instead_of_repeating_the_fenced_write(reopened, share, epoch, answer):
+    former_epoch, writing = share._leader_epoch, share._writing
+    with patch.object(share, "_request_write"):
+        reopened(share, epoch, answer)
+    if share._leader_epoch != former_epoch:
+        share._writing, share._waiting = writing, share._waiting[len(writing or []) :]
+        share._written(answer)
+
+
 @_wraps("released-records-dropped", Window, "_release")
 def _take_released_records_for_accepted(_, window, run, backoff):
     window._change(run, ACKNOWLEDGED)

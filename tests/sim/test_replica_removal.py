@@ -259,6 +259,14 @@ def test_a_share_consumer_keeps_its_locks(sim, scene, staying):
     assert {2: 2} == scene.take(bob)
 
 
+def test_the_first_acknowledgement_after_a_removal_is_stored_when_it_is_answered(sim, scene):
+    reassign(sim, [LEADER, FOLLOWER])
+
+    assert E.NONE == scene.acknowledge(scene.anne, {0: ACCEPT})
+
+    assert 1 == sim.wait(scene.anne.start_offset(TP))
+
+
 @pytest.mark.parametrize("late", [LEADER, REMOVED], ids=["leader", "share coordinator"])
 def test_an_acknowledgement_is_stored_although_one_broker_learns_of_the_epoch_late(sim, scene, late):
     with metadata_delayed(sim, sim[late]):
@@ -267,6 +275,7 @@ def test_an_acknowledgement_is_stored_although_one_broker_learns_of_the_epoch_la
         sim.run(0.2)
 
     assert E.NONE == outcome(sim, acknowledging)
+    assert 1 == sim.wait(scene.anne.start_offset(TP))
     assert E.NONE == scene.acknowledge(scene.anne, {1: ACCEPT})
     assert 2 == sim.wait(scene.anne.start_offset(TP))
 

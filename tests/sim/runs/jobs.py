@@ -98,6 +98,7 @@ class Jobs(Workload):
         verdicts = {offset: self.random.choice((ACCEPT, ACCEPT, RELEASE, RELEASE, REJECT)) for offset in got}
         self._accepted.update((partition, offset) for offset, kind in verdicts.items() if kind == ACCEPT)
         await self._member.acknowledge(tp, leader, verdicts)
+        self.stage.shares.check_stored(self._member.key(tp), verdicts, got)
         self._rejected.update((partition, offset) for offset, kind in verdicts.items() if kind == REJECT)
 
     async def verify(self) -> None:

@@ -10,6 +10,7 @@ from random import Random
 
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.share_fetch import ShareAcknowledgeRequest
+from kbroker.share.stored import ShareKey
 from tests.sim.client import SimClient, checked
 from tests.sim.runs.stage import REPLICATED, Stage, Workload
 from tests.sim.runs.transactions import LEDGER
@@ -19,6 +20,8 @@ from tests.support.raw_share import ACCEPT, GAP, REJECT, RELEASE
 
 GROUP = "sharers"
 DELIVERIES_MAX = 10
+# The share of acknowledgements that follow the removal of a replica.
+REMOVAL_SHARE = 0.1
 OPTIONS = {
     "share.coordinator.state.topic.num.partitions": "1",
     "group.share.session.timeout.ms": "5000",
@@ -78,6 +81,10 @@ class SimSharer:
         )
         request = ShareAcknowledgeRequest(group_id=self.group, member_id=self.id, topics=topics)
         checked((await self._in_session(at, request)).responses[0].partitions[0])
+
+    def key(self, tp: Place) -> ShareKey:
+        """Return the key of the group's stored state in a partition that the member has fetched."""
+        return ShareKey(self.group, self._topic_ids[tp[0]], tp[1])
 
     async def _topics(self, tp: Place, *acks: tuple[int, int, int]) -> list:
         if tp[0] not in self._topic_ids:
@@ -161,9 +168,33 @@ class Sharer(Workload):
         kinds = (ACCEPT,) if self.stage.over else (ACCEPT, ACCEPT, ACCEPT, ACCEPT, RELEASE, REJECT, GAP)
         verdicts = {offset: self.random.choice(kinds) for offset in got}
         ledger.finished.update(offset for offset, kind in verdicts.items() if kind != RELEASE)
+        former_replicas = await self._remove_follower(tp)
         await self._member.acknowledge(tp, leader, verdicts)
+        self.stage.shares.check_stored(self._member.key(tp), verdicts, got)
         ledger.accepted.update(offset for offset, kind in verdicts.items() if kind == ACCEPT)
         self.stage.counts["shared records accepted"] += sum(kind == ACCEPT for kind in verdicts.values())
+        if former_replicas:
+            await self._reassign(tp, former_replicas)
+
+    async def _remove_follower(self, tp: Place) -> list[int] | None:
+        """Sometimes remove a follower, and return the former replicas.
+
+        The leader then stays with a higher epoch, so the share coordinator fences its next write. The reassignments of
+        `Moves` rarely happen while a member holds locks.
+        """
+        stage = self.stage
+        view = stage.states.state.topics[tp[0]].partitions[tp[1]]
+        may_remove = not (stage.over or stage.keeps_replicas or view.reassignment) and len(view.isr) >= 3
+        if not may_remove or self.random.random() >= REMOVAL_SHARE:
+            return None
+        replicas = list(view.replicas)
+        removed = self.random.choice([each for each in replicas if each != view.leader])
+        await self._reassign(tp, [each for each in replicas if each != removed])
+        return replicas
+
+    async def _reassign(self, tp: Place, replicas: list[int]) -> None:
+        reassigning = self.client.reassign(*tp, replicas, at=self.client.any_broker())
+        await self.attempt(reassigning, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
 
     def _check_acquired(self, tp: Place, offsets: Collection[int]) -> None:
         """Check that the group's isolation level allows these records. The default level allows all."""

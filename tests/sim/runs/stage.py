@@ -16,6 +16,7 @@ from tests.sim.checks.files import has_damaged_segment
 from tests.sim.checks.history import History
 from tests.sim.checks.holders import HolderCheck
 from tests.sim.checks.replicas import ReplicaCheck
+from tests.sim.checks.shares import ShareCheck
 from tests.sim.client import SimClient, records_in
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.repairs import Repairs
@@ -70,6 +71,7 @@ class Stage(BareStage):
         self.replicas = ReplicaCheck(sim)
         self.decisions = DecisionCheck(self.replicas)
         self.holders = HolderCheck(self.replicas)
+        self.shares = ShareCheck(self.replicas)
         self.repairs = Repairs(sim, self.states, self.replicas, self.counts)
         self.keeps_replicas = False  # no partition is reassigned: liveness is promised for three replicas
         self.ids_have_expired = False  # an idle period was longer than `transactional.id.expiration.ms`
