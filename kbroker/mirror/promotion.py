@@ -166,8 +166,9 @@ async def cost_of_force(target: Side, selection: Selection, *, clock: Clock) -> 
     _refuse(
         [
             f"the topic {each.name}: {each.problem}"
-            for each in (found if selection.included else marked)
-            if each.problem
+            for each in found
+            # A topic whose configs could not be read may be a copy too.
+            if each.problem and (selection.included or mirror_mark(each.configs) or each.is_unread)
         ]
     )
     if unmatched := selection.unmatched([each.name for each in marked]):

@@ -47,6 +47,8 @@ class Topic:
     # The configs that the topic inherits from its brokers, limited to those in `_PINNED`.
     inherited: Mapping[str, str] = field(default_factory=dict)
     problem: str = ""  # why the mirror cannot use the topic now
+    # Whether reading the configs has failed, although the topic exists and the user is allowed to describe it.
+    is_unread: bool = False
 
     @cached_property
     def places(self) -> Sequence[tuple[str, int]]:
