@@ -165,6 +165,7 @@ async def read(cluster: Cluster, topic: str, *, start: int = 0, is_settled: bool
 
     async def opened() -> LogReader:
         nonlocal end
+        cluster.forget_silence()  # otherwise, a retry would skip a leader whose connection broke once
         await cluster.topic(topic)
         reader = await open_reader(cluster, topic, [0])
         end = reader.bounds[0].end if end is None else end
