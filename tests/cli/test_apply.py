@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 
 from kbroker.cli.common import Session
-from kbroker.client.connection import Connection
-from kbroker.client.errors import ClientError
+from kbroker.protocol.messages.topics import CreateTopicsRequest
 from kbroker.provisioning import applying, provisioner, subjects
 from kbroker.testing import Broker, Cluster, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.failed_jobs import FailedJobs
+from tests.support.failing_requests import How, each_failure, in_each_way
 from tests.support.peers import free_ports
 from tests.support.raw_share import REJECT
 from tests.support.waiting import LIMIT_S, eventually
@@ -359,29 +359,87 @@ def test_a_new_version_of_a_schema_must_be_compatible_and_an_earlier_one_is_drif
     assert "the latest version is 2" in applied(file, "--check", code=1).err
 
 
-@pytest.mark.parametrize("text, flags", [(FILE, ()), (EMPTY, ALL_FLAGS)], ids=["creating", "pruning"])
-def test_runs_that_each_end_after_one_change_complete_the_plan(applied, monkeypatch, text, flags):
-    ask, sent, runs = Connection.ask, [], 0
-    if flags:
-        applied(FILE)
+BEFORE = """\
+prefixes: [shop.]
+topics:
+  - {name: shop.kept, configs: {retention.ms: 7d}}
+  - {name: shop.old1}
+  - {name: shop.old2}
+groups: [{name: shop.old, configs: {share.auto.offset.reset: earliest}}]
+users: [{name: shop.old, password_env: WEB_PASSWORD}]
+acls:
+  - {principal: "User:shop.old", operations: [read, write], topic: shop.kept}
+  - {principal: "User:shop.old", operations: [read], topic: shop.kept, deny: true}
+quotas: [{entity: {user: shop.old}, limits: {producer_byte_rate: 1MiB}}]
+schemas: [{subject: shop.old, schema: '"int"'}]
+"""
+AFTER = """\
+prefixes: [shop.]
+topics:
+  - {name: shop.kept, partitions: 2, configs: {retention.ms: 8d}}
+  - {name: shop.new1}
+  - {name: shop.new2}
+groups: [{name: shop.new, configs: {share.auto.offset.reset: earliest}}]
+users: [{name: shop.new, password_env: WEB_PASSWORD}]
+acls:
+  - {principal: "User:shop.new", operations: [read, write], topic: shop.kept}
+  - {principal: "User:shop.new", operations: [read], topic: shop.kept, deny: true}
+quotas: [{entity: {user: shop.new}, limits: {producer_byte_rate: 1MiB}}]
+schemas: [{subject: shop.new, schema: '"int"', compatibility: full}]
+"""
 
-    async def failing(connection, request, **options):
-        name = type(request).__name__
-        if name.startswith(("Create", "Delete", "Alter", "Incremental")) and not getattr(
-            request, "validate_only", 0
-        ):
-            if sent:
-                raise ClientError("the network is down")
-            sent.append(name)
-        return await ask(connection, request, **options)
 
-    monkeypatch.setattr(Connection, "ask", failing)
-    while (done := applied(text.replace("password_env: WEB_PASSWORD", ""), *flags, code=None)).code:
-        assert ("incomplete" in done.err, True) == (True, (runs := runs + 1) < 20)
-        sent.clear()
+@in_each_way
+def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_next_run(
+    applied, broker, shop, monkeypatch, how
+):
+    monkeypatch.setattr(provisioner, "SETTLE_SECONDS", 0)
+    applied(BEFORE)
+    plan = actions(applied(AFTER, "--prune", "--dry-run"))
+    deletions = [each for each in plan if each.startswith("delete")]
+    assert (21, 8) == (len(plan), len(deletions))
 
-    assert runs >= 4
-    assert [] == applied(text.replace("password_env: WEB_PASSWORD", ""), "--check", "--prune", code=None).rows
+    for failure in each_failure(how, only_changes=how is How.UNANSWERED):
+        with failure:
+            done = applied(AFTER, *ALL_FLAGS, code=None)
+
+        left = actions(applied(AFTER, "--prune", "--dry-run"))
+        if done.code:
+            assert (1, True, False) == (done.code, bool(failure.request), "matches the file" in done.err)
+            if left == plan:
+                continue
+            assert "the changes are incomplete" in done.err
+            assert set(deletions) <= set(left) or set(left) <= set(deletions)
+            assert not any("ALLOW" in each for each in left) or any("DENY" in each for each in left)
+            assert left == actions(applied(AFTER, *ALL_FLAGS))
+        else:
+            assert ([], plan) == (left, actions(done))
+        broker.delete_topic(f"{shop}kept")
+        applied(BEFORE, *ALL_FLAGS)
+
+
+def test_no_failed_request_lets_a_run_prune_a_dead_letter_topic_or_unannounced_records(
+    applied, broker, shop, monkeypatch
+):
+    def produce_once(request):
+        if isinstance(request, CreateTopicsRequest) and not request.validate_only:
+            broker.produce(f"{shop}old", "a", partition=1)
+
+    monkeypatch.setattr(provisioner, "SETTLE_SECONDS", 0)
+    applied(DEAD_LETTERS.replace("dlq.shop.jobs", "dlq.shop.letters"))
+    for failure in each_failure(How.REJECTED):
+        broker.create_topic(f"{shop}old", 2)
+        failure.before = produce_once
+        with failure:
+            done = applied("prefixes: [shop., dlq.shop.]\ntopics: [{name: shop.new}]", *ALL_FLAGS, code=None)
+
+        left = {each.replace(shop, "") for each in broker.topics() if shop in each}
+        assert "dlq.letters" in left
+        assert (1, True) == (done.code, "old" in left) or "an unknown number of records" in done.err
+        for name in left & {"old", "new"}:
+            broker.delete_topic(f"{shop}{name}")
+
+    assert "may have records by now. Nothing was deleted" in done.err
 
 
 def test_a_change_without_effect_is_a_failure_and_nothing_is_deleted_after_it(

@@ -18,13 +18,18 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import restored_state
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import Settings
+from kbroker.config.topic_state import RESTORE_SOURCE
 from kbroker.coordination.shards import spread
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Offset
 from kbroker.groups.records import OffsetKeys, offset_value
 from kbroker.model import TopicPartition, uuid_text
 from kbroker.protocol.markers import ABORT, COMMIT
-from kbroker.protocol.messages.configs import AlterConfigsRequest, AlterConfigsResource
+from kbroker.protocol.messages.configs import (
+    AlterConfigsRequest,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
 from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsRequest, Right
 from kbroker.protocol.records import build_batch, record
 from kbroker.share import records as share_records
@@ -32,6 +37,7 @@ from kbroker.share.stored import ShareKey, StoredState
 from kbroker.transactions.machine import Status, Transaction
 from kbroker.transactions.records import state_key, state_value
 from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.failing_requests import How, each_failure, in_each_way
 from tests.support.inside import Broker
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import FIRST_MS, NEVER_DELETED, HandMade, batch_at, in_transaction, marker_at
@@ -487,6 +493,88 @@ def test_a_damaged_topic_is_refused_and_then_restored_without_what_is_named(brok
 
     assert [["0", "3-3", "2-5"], ["1", "0-0", "-"], ["1", "2-2", "-"]] == done.rows[1:]
     assert [[0, 6], [1, 3, 4]] == [offsets(broker, each, isolation="read_committed") for each in range(2)]
+
+
+def test_damage_in_a_shared_object_costs_only_its_own_partition(broker, backup, restore):
+    before = batch_at(0) + in_transaction(1, 1)
+    piece = before + in_transaction(2, 1) + marker_at(3, 1, COMMIT) + batch_at(4)
+    extents = backup.stored(piece, piece)
+    backup.point(*(replace(backup.entry(partition=at, end=5), extents=(extents[at],)) for at in range(2)))
+    backup.flip(extents[0].name, at=len(before) + 65)
+
+    done = restore("--allow-partial")
+
+    assert ["0"] == [row[0] for row in done.rows[1:]]
+    assert [0, 1, 2, 4] == offsets(broker, 1, isolation="read_committed")
+
+
+@pytest.mark.slow
+@in_each_way
+def test_a_restore_that_fails_at_any_request_opens_nothing_incomplete_and_is_finished_by_the_next_run(
+    cli, broker, backup, restore, monkeypatch, how
+):
+    def contents(name):
+        starts = {row[0]: row[2] for row in cli("group", "describe", "workers").rows}
+        epochs = broker.call(
+            lambda node: [each.leader_epoch for each in node.cluster.state.topics[name].partitions]
+        )
+        return (
+            [offsets(broker, each, name, isolation="read_committed") for each in range(2)],
+            [broker.committed_offsets(group).get((name, at)) for group in "gh" for at in range(2)],
+            (starts.get(name), overrides(broker, name), epochs),
+        )
+
+    monkeypatch.setattr("kbroker.cli.restore.copying.JOINED_BYTES_MAX", 0)  # a request for each extent
+    backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.bytes": "123456789"}))
+    start = share_records.snapshot_record(ShareKey("workers", TOPIC_ID.bytes, 0), StoredState(0, 0, 1, []), 1)
+    backup.point(
+        backup.entry(batch_at(0, 2), batch_at(2)),
+        backup.entry(batch_at(0), in_transaction(1, 4), partition=1),
+        coordinator_entry(backup, TRANSACTIONS_TOPIC, 9, transaction(4, Status.PREPARE_COMMIT, 1)),
+        coordinator_entry(
+            backup, GROUPS_TOPIC, 8, commit("g", 2), commit("g", 1, partition=1), commit("h", 3)
+        ),
+        coordinator_entry(backup, SHARE_STATE_TOPIC, 7, start),
+    )
+    configs = NEVER_DELETED | {"retention.bytes": "123456789"}
+    complete = [[0, 1, 2], [0, 1]], [2, 1, 3, None], ("1", configs, [1000, 1000])
+    restore("--offsets")
+
+    for failure in each_failure(how, bucket=backup.bucket):
+        name = broker.create_topic(f"t{failure.number}", config={"segment.ms": "54321"})
+        with failure:
+            done = restore("--as", name, "--offsets", code=None)
+
+        if done.code:
+            left = overrides(broker, name) if name in broker.topics() else None
+            is_closed = RESTORE_SOURCE in (left or {})
+            assert (1, "", True) == (done.code, done.out, bool(failure.request))
+            assert is_closed or left in (None, {"segment.ms": "54321"})
+            assert is_closed or "closed to clients" not in done.err
+            done = restore("--as", name, "--offsets")
+        assert "groups with restored offsets: g, h, workers" in done.out
+        assert complete == contents(name)
+        broker.delete_topic(name)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_late", [False, True], ids=["earlier record", "record after the check"])
+def test_no_failed_request_lets_a_restore_replace_a_topic_with_a_record(broker, backup, restore, is_late):
+    def produce_once(request=None):
+        if not written and isinstance(request, IncrementalAlterConfigsRequest | None):
+            written.extend(broker.produce(name, "0", partition=2))
+
+    backup.point(backup.entry(batch_at(0, 3)))
+    for failure in each_failure(How.REJECTED, bucket=backup.bucket):
+        name, written, failure.before = broker.create_topic(f"t{failure.number}", 3), [], produce_once
+        if not is_late:
+            produce_once()
+        with failure:
+            restore("--as", name, code=1)
+
+        produce_once()
+        assert "has been written to" in restore("--as", name, code=1).err
+        assert ({}, [0]) == (overrides(broker, name), offsets(broker, 2, name))
 
 
 AWAY = "it has no leader"

@@ -1,10 +1,14 @@
 """Deletions state their losses and obstacles before they ask, and delete only what the question described."""
 
+import re
+
 import pytest
 
 from kbroker.cli import common, questions
+from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.testing import Broker
 from tests.support.console import commit
+from tests.support.failing_requests import How, each_failure
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_groups import join
 from tests.support.raw_share import TAKES_LETTERS
@@ -136,3 +140,102 @@ def test_a_group_that_moves_during_the_question_is_kept(cli, broker, read, promp
 
     assert "has committed other offsets" in cli("group", "delete", "moving", code=1).err
     assert "moving" in cli("group", "list").out
+
+
+def test_the_warnings_cover_every_topic_and_every_partition(cli, broker, prompts):
+    for topic in "wide-1", "wide-2":
+        broker.create_topic(topic, 3)
+        broker.produce(topic, "a", "b", "c", partition=2)
+        broker.produce(topic, "d", partition=1)
+    for group, offset in ("wide_at_0", 0), ("wide_behind", 1), ("wide_ahead", 2):
+        cli("group", "reset-offsets", group, "--topic", "wide-2", "--to", offset, "--execute")
+
+    trimmed = cli("topic", "delete-records", "wide-2", "--partition", 2, "--before", 2).err
+    deleted = cli("topic", "delete", "wide-1", "wide-2").err
+
+    assert "have not been read by groups wide_at_0, wide_behind\n" in trimmed
+    assert "permanently delete about 2 records from wide-2?" == prompts[0]
+    assert [
+        "warning: topic wide-1: about 4 records will be deleted with it",
+        "warning: topic wide-2: about 2 records will be deleted with it",
+        "warning: the committed offsets of groups wide_ahead, wide_at_0, wide_behind in wide-2 will be deleted",
+    ] == deleted.splitlines()[:-1]
+
+
+@pytest.mark.parametrize(
+    ("config", "words"),
+    [
+        (None, "the brokers store group or transaction state in it"),
+        ({"kbroker.restore.source": "1/a"}, "until its restore has finished"),
+    ],
+)
+def test_deleting_records_of_an_internal_or_half_restored_topic_fails_without_a_question(
+    cli, broker, read, prompts, config, words
+):
+    topic = broker.create_topic("half-restored", config=config) if config else GROUPS_TOPIC
+    if config is None:
+        read("makes-the-groups-topic", makes_the_groups_topic=1)
+        prompts.clear()
+
+    assert words in cli("topic", "delete-records", topic, "--before", "end", code=1).err
+    assert [] == prompts
+    if config:
+        broker.delete_topic(topic)
+
+
+@pytest.mark.slow
+class TestWhenARequestFails:
+    """A deletion reports what it has deleted, and either states a loss or says that it could not be checked."""
+
+    @pytest.fixture
+    def broker(self):
+        with Broker() as running:
+            yield running
+
+    @pytest.fixture
+    def rounds(self, cli, broker, prompts):
+        """Yield each failure, after creating the topics a and b, and the groups g and h with offsets in them."""
+
+        def rounds():
+            for failure in each_failure(How.REJECTED):
+                for topic, group in ("a", "g"), ("b", "h"):
+                    broker.create_topic(topic, 2)
+                    broker.produce(topic, "x", partition=0)
+                    broker.produce(topic, "y", "z", partition=1)
+                    commit(broker.bootstrap_servers, group, topic, 0)
+                prompts.clear()
+                yield failure
+                cli("topic", "delete", "a", "b", "--if-exists", "--yes")
+
+        return rounds()
+
+    def test_topics(self, cli, broker, rounds):
+        for failure in rounds:
+            with failure:
+                done = cli("topic", "delete", "a", "b", code=None)
+
+            deleted = sorted({"a", "b"} - set(broker.topics()))
+            assert (int(deleted != ["a", "b"]), deleted) == (done.code, re.findall(r"\b[ab]\b", done.out))
+            for topic in deleted:
+                assert re.search(f"topic {topic}: (about 3|an unknown number of) records", done.err)
+                assert re.search(f"offsets of group . in {topic}|some groups could not be checked", done.err)
+
+    def test_records(self, cli, broker, prompts, rounds):
+        for failure in rounds:
+            with failure:
+                done = cli("topic", "delete-records", "b", "--before", "end", code=None)
+
+            deleted = 3 - len(broker.records("b"))
+            assert done.code or 3 == deleted
+            if deleted:
+                assert deleted <= int(re.search(r"about (\d)", prompts[0])[1])
+                assert re.search("not been read by group h|some groups could not be checked", done.err)
+
+    def test_groups(self, cli, broker, rounds):
+        for failure in rounds:
+            with failure:
+                done = cli("group", "delete", "g", "h", code=None)
+
+            deleted = [group for group in "gh" if not broker.committed_offsets(group)]
+            assert (int(deleted != ["g", "h"]), deleted) == (done.code, re.findall(r"\b[gh]\b", done.out))
+            assert all(f"group {group} will lose its offsets" in done.err for group in deleted)

@@ -2,20 +2,24 @@
 
 import asyncio
 import itertools
+import re
 import signal
 import time
 
 import pytest
 from confluent_kafka import Producer
 
+from kbroker.client.connection import Connection
 from kbroker.client.errors import Disconnected
 from kbroker.client.resending import receipts, run
 from kbroker.client.transactional_producer import TransactionalProducer
 from kbroker.protocol import dead_letter_headers as names
+from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, set_acls
 from tests.support.console import commit
 from tests.support.failed_jobs import FailedJobs
+from tests.support.failing_requests import How, each_failure
 from tests.support.odd_batches import store_with_binary_header_name, stored_bytes
 from tests.support.peers import free_ports
 from tests.support.raw_share import configure
@@ -294,6 +298,48 @@ def test_the_group_gets_each_job_once_after_a_run_was_killed(queue_of, cli, rese
     assert previewed == resend(queue, "--execute")
     assert {"sent-before": 4} == resend(queue, "--execute")
     assert [b"a", b"a", b"b", b"b", b"c", b"b", b"b", b"c"] == queue.values(level)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("how", "level"), [*((how, "read_uncommitted") for how in How), (How.CUT_OFF, "read_committed")]
+)
+def test_the_group_gets_each_job_once_whichever_request_fails(broker, cli, resend, monkeypatch, level, how):
+    monkeypatch.setattr(run, "ROUND_JOBS_MAX", 2)
+    for failure in each_failure(how):
+        with FailedJobs(broker, f"resend-{next(_numbers)}", partitions=2) as queue:
+            configure(queue.at, queue.name, isolation_level=level)
+            queue.fail(b"a", headers={"original": "yes"})
+            queue.fail(b"b", b"c", headers={"original": "yes"}, partition=1)
+            twice = {partition: records * 2 for partition, records in queue.contents().items()}
+            with failure:
+                done = cli("group", "resend", queue.name, "--execute", code=None)
+
+            sent = len(queue.values()) - 3
+            told = re.search(r"sent (\d) jobs?(?: before stopping, and perhaps (\d) more)?", done.err)
+            surely, perhaps = map(int, told.groups("0")) if told else (0, 0)
+            assert sent in (surely, surely + perhaps)
+            assert (0, 3) == (done.code, sent) or (1, True) == (done.code, bool(failure.request))
+            assert 3 == sum(resend(queue, "--execute").values())
+            assert twice == queue.contents(level)
+        for topic in queue.name, queue.letters, receipts.topic_of(queue.name):
+            broker.delete_topic(topic)
+
+
+def test_a_connection_that_breaks_once_while_the_receipts_are_read_is_opened_again(
+    queue, resend, monkeypatch
+):
+    async def break_once(connection, request, ask=Connection.ask, **options):
+        if isinstance(request, ListOffsetsRequest) and request.topics[0].name.startswith(receipts.PREFIX):
+            monkeypatch.setattr(Connection, "ask", ask)
+            await connection.close()
+        return await ask(connection, request, **options)
+
+    queue.fail(b"a")
+    monkeypatch.setattr(Connection, "ask", break_once)
+
+    assert {"original": 1} == resend(queue, "--execute")
+    assert Connection.ask is not break_once
 
 
 @pytest.fixture
