@@ -259,7 +259,7 @@ class GroupCoordinator:
         return run_now(self.fetching(group_id, partitions))
 
     def fetching(
-        self, group_id: str, partitions: list[tuple[str, int]] | None, member: Fetcher | None = None
+        self, group_id: str, partitions: list[tuple[str, int]] | None, fetcher: Fetcher | None = None
     ) -> Work[FetchedOffsets]:
         """Return a group's committed offsets for `partitions`, or for all partitions if that is None.
 
@@ -267,7 +267,7 @@ class GroupCoordinator:
         that it has looked up since its last pause. Commits during a pause do not change the result.
         """
         from kbroker.groups.committed_offsets import is_of_other_topic
-        from kbroker.groups.events import NO_MEMBER, FetchedOffsets
+        from kbroker.groups.events import FetchedOffsets
 
         try:
             hosted = self.shards.serving(group_id).groups.get(group_id)
@@ -275,7 +275,7 @@ class GroupCoordinator:
             return FetchedOffsets(error.code, {})
         if hosted is None:
             return FetchedOffsets(ErrorCode.NONE, {})
-        if refused := hosted.group.check_fetch(*(member or NO_MEMBER)):
+        if fetcher is not None and (refused := hosted.group.check_fetch(fetcher.member_id, fetcher.epoch)):
             return FetchedOffsets(refused, {})
         offsets, unstable = hosted.offsets.committed, hosted.offsets.unstable()
         wanted = offsets.partitions() if partitions is None else partitions
@@ -295,7 +295,11 @@ class GroupCoordinator:
                 ids[topic] = self._id_of(topic)
             if not is_of_other_topic(offset.topic_id, ids[topic]):
                 found[where] = offset
-        return FetchedOffsets(ErrorCode.NONE, found, unstable)
+        fetched = FetchedOffsets(ErrorCode.NONE, found, unstable)
+        # Members ask for their own partitions. A request for all of them comes from a tool.
+        if hosted.reset is not None and fetcher is not None and partitions is not None:
+            hosted.reset.note_fetch(fetcher, fetched)
+        return fetched
 
     def committed_offsets(self, group_id: str) -> Iterator[tuple[str, int, int]]:
         """Yield (topic, partition, offset) for each of a group's committed offsets, without building a result in memory.
@@ -378,8 +382,12 @@ class GroupCoordinator:
 
         Raises KafkaError if this broker is not the group's coordinator, or is still loading.
         """
-        hosted = self.shards.serving(group_id).groups.get(group_id)
+        hosted = self.hosted(group_id)
         return None if hosted is None else hosted.group
+
+    def hosted(self, group_id: str) -> HostedGroup | None:
+        """Return a group with its offsets, or None if it does not exist. Raises KafkaError like `group`."""
+        return self.shards.serving(group_id).groups.get(group_id)
 
     def prepare_join(self, group_id: str, names: Iterable[str]) -> Work[None]:
         """Cache the topics that a consumer group will need when a member subscribes to `names`, yielding in between.

@@ -102,6 +102,12 @@ class Recall(NamedTuple):
     """Event: every member must revoke all that the broker assigned, and then receives it again. For fault injection."""
 
 
+class Withhold(NamedTuple):
+    """Event: rebalance, and keep some partitions from all members for a reset of their offsets. None ends that."""
+
+    withholding: Any  # a `ClassicWithholding` or a `ConsumerWithholding`, to match the group
+
+
 class Written(NamedTuple):
     """Event: the `Write` with this token has finished. The error is NONE if the record is committed."""
 
@@ -109,7 +115,7 @@ class Written(NamedTuple):
     error: ErrorCode
 
 
-Event = Join | Sync | Heartbeat | Leave | Tick | Written  # the events of a classic group
+Event = Join | Sync | Heartbeat | Leave | Tick | Withhold | Written  # the events of a classic group
 
 
 class OtherRequest(typing.Protocol):
@@ -292,13 +298,15 @@ class DeleteOffsetsResult(NamedTuple):
 
 
 class Fetcher(NamedTuple):
-    """The member id and epoch in an OffsetFetch request."""
+    """The sender of an OffsetFetch request. Only the consumer and streams protocols provide a member id and epoch."""
 
     member_id: str | None
     epoch: int
-
-
-NO_MEMBER = Fetcher(None, -1)
+    client_id: str = ""
+    client_host: str = ""
+    needs_stable: bool = (
+        False  # whether the response omits the offsets of partitions with an open transaction
+    )
 
 
 class FetchedOffsets(NamedTuple):

@@ -123,6 +123,11 @@ class GroupOffsets:
         """Return whether any of these partitions has an offset that is being written or is in an open transaction."""
         return any((topic, at) in partitions for topic, at, _ in self._pending_offsets())
 
+    def being_written(self) -> dict[PartitionKey, Offset]:
+        """Return the latest offset of each partition among the commits that are being written outside a transaction."""
+        commits = [each for each in self._pending or () if each.permit is None]
+        return {(topic, at): offset for commit in commits for topic, at, offset in commit.offsets}
+
     def is_writing_for(self, producer_id: int) -> bool:
         """Return whether offsets of a producer's transaction are still being written."""
         return any(

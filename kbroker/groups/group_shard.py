@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kbroker.cooperative import PAUSE, Work, as_long_as, run_now, slices
 from kbroker.coordination.failures import client_error_of
@@ -49,6 +49,9 @@ from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import EndMarker
 
+if TYPE_CHECKING:
+    from kbroker.groups.running_reset.reset import RunningReset
+
 logger = logs.get_logger("groups")
 
 # The fixed cost per group of deleting its offsets, in the scheduler's work items. Each tombstone adds one more item.
@@ -69,6 +72,7 @@ class HostedGroup:
         "group",
         "in_log",
         "offsets",
+        "reset",
         "shard",
     )
 
@@ -82,6 +86,8 @@ class HostedGroup:
             queue=shard.context.queue,
             transactional=found.transactional,
         )
+        # The reset of the running group that is in progress or has ended recently. `RunningReset` maintains it.
+        self.reset: RunningReset | None = None
         # True if the log may contain records of this group.
         self.in_log = in_log
         # True if the group was deleted, or has moved to another coordinator.
@@ -105,6 +111,8 @@ class HostedGroup:
         elif effects:
             self._carry_out(effects)
         self.set_alarm()
+        if self.reset is not None:
+            self.reset.advance()
 
     def begin(self, opened: Opened, request: Request) -> None:
         """Install a newly created group, and pass it its first request.
@@ -116,6 +124,11 @@ class HostedGroup:
             self.perform_all()
             effects += self.group.close(ErrorCode.REBALANCE_IN_PROGRESS, self.shard.now())
             self.group = opened.group
+        if self.reset is not None:
+            # The new group must withhold the reset's partitions before it assigns any.
+            self._carry_out(effects)
+            self.reset.advance()
+            return self.handle(request)
         self._carry_out(effects + self._decide(request))
         self.set_alarm()
 
@@ -238,6 +251,8 @@ class HostedGroup:
         """Mark the group as gone and cancel its alarm, because it was deleted or has moved to another coordinator."""
         self.gone = True
         self.shard.context.alarms.cancel(self)
+        if self.reset is not None:
+            self.reset.forget()
 
     def restore(self) -> None:
         """Undo `retire`, because the deletion could not be written."""
@@ -262,6 +277,8 @@ class HostedGroup:
         self.in_log = True
         if commit.permit is not None:
             self.shard.await_marker(commit.permit.producer_id, self)
+        if self.reset is not None:
+            self.reset.note_commit(commit)
         self.offsets.commit(commit, self._check_commit)
 
     def _check_commit(self, commit: Commit) -> ErrorCode:
@@ -495,6 +512,8 @@ class GroupShard:
     def _marker_committed(self, marker: EndMarker) -> None:
         for hosted in self._awaiting_marker.pop(marker.producer_id, ()):
             hosted.offsets.end_transaction(marker.producer_id, marker.commit)
+            if hosted.reset is not None:
+                hosted.reset.outcomes.note_marker(marker.producer_id, marker.commit)
             # If the producer's next transaction is already writing offsets, the group must receive the next marker too.
             if hosted.offsets.is_writing_for(marker.producer_id):
                 self.await_marker(marker.producer_id, hosted)

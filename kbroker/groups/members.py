@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from enum import IntEnum
+from math import inf
 from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar
 
 from kbroker.config.groups import GroupConfig
@@ -92,6 +93,8 @@ class Members(Generic[M]):
         # Each member's deadline for revoking partitions or tasks. For a classic member, it is also the deadline for
         # JoinGroup and SyncGroup.
         self.rebalances = Deadlines()
+        # Caps the members' rebalance timeouts while partitions are withheld.
+        self.rebalance_timeout_ms_max = inf
         # Why the current event requires a new target assignment, or "" if it does not.
         self.new_cause = ""
         self._group_id, self._kind, self._holdings = group_id, kind, holdings
@@ -220,7 +223,8 @@ class Members(Generic[M]):
 
     def await_rebalance(self, member: M, now: Now) -> None:
         """Start a member's rebalance timeout, within which it must revoke its partitions, join or sync."""
-        self.rebalances.set(member.id, now.monotonic + member.profile.rebalance_timeout_ms / 1000)
+        timeout_ms = min(member.profile.rebalance_timeout_ms, self.rebalance_timeout_ms_max)
+        self.rebalances.set(member.id, now.monotonic + timeout_ms / 1000)
 
     def remove_late(self, remove: Callable[[M, str], None], now: Now) -> None:
         """Call `remove` for members whose session or rebalance timeout has expired, up to a limit per call."""

@@ -289,6 +289,7 @@ OWN_APIS: dict[int, Api] = {
     27505: _api("handlers.backup.handle_create_restore_point", 0, 0, on_cluster(Op.ALTER, audited=True)),
     27506: _api("handlers.restore.handle_restore_records", 0, 0, on_cluster(Op.ALTER)),
     27507: _api("handlers.replace_offsets.handle_replace_offsets", 0, 0, on_group(Op.READ, topics=Op.READ)),
+    27508: _api("handlers.running_reset.handle_reset_running_group", 0, 0, on_group(Op.READ, topics=Op.READ)),
     27510: _read(
         "handlers.dead_letters.handle_describe_dead_letters", 0, 0, on_group(Op.DESCRIBE, topics=Op.DESCRIBE)
     ),

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from enum import StrEnum
 from functools import partial
-from typing import Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from kbroker.coordination.failures import client_error_of
 from kbroker.errors import ErrorCode
@@ -43,6 +43,7 @@ from kbroker.groups.events import (
     Sync,
     SyncResult,
     Tick,
+    Withhold,
     Write,
     Written,
 )
@@ -58,6 +59,9 @@ from kbroker.groups.limits import (
     GroupLimits,
 )
 from kbroker.groups.records import Record, group_key, group_record
+
+if TYPE_CHECKING:
+    from kbroker.groups.classic.withholding import ClassicWithholding
 
 CONSUMER_PROTOCOL_TYPE = "consumer"
 
@@ -109,6 +113,7 @@ class ClassicGroup:
         "_sync_at",
         "_tokens",
         "_unsynced",
+        "_withholding",
         "_writes",
         "alarm_at",
         "generation",
@@ -147,6 +152,7 @@ class ClassicGroup:
         # Pending writes of the group's record, by the token of their `Write` effect.
         self._writes: dict[int, _AssignmentWrite | _RenameWrite] = {}
         self._tokens = 0
+        self._withholding: ClassicWithholding | None = None  # set only during a reset of offsets
         # Members that have not rejoined by the end of the join phase are removed.
         self._join_phase = JoinPhase()
         # The monotonic deadline after which members that have not sent SyncGroup are removed.
@@ -210,6 +216,8 @@ class ClassicGroup:
                 self._tick()
             case Written():
                 self._written(event)
+            case Withhold():
+                self._withhold(event.withholding)
         self._effects = []
         return effects
 
@@ -266,6 +274,11 @@ class ClassicGroup:
     def is_empty(self) -> bool:
         """Whether the group has no members, and no issued member ids that are waiting to be used."""
         return self.state is GroupState.EMPTY and not self._pending
+
+    @property
+    def is_synced(self) -> bool:
+        """Whether every member has been sent its assignment, and no rebalance is in progress."""
+        return self.state is GroupState.STABLE and not self._unsynced
 
     @property
     def members(self) -> int:
@@ -510,7 +523,7 @@ class ClassicGroup:
         self._sync_at = NEVER
         is_first = self.state is GroupState.EMPTY
         self._enter(GroupState.PREPARING)
-        now, timeout_ms = self._now.monotonic, self._roster.rebalance_timeout_ms()
+        now, timeout_ms = self._now.monotonic, self._rebalance_timeout_ms()
         delay_ms = self._limits.initial_rebalance_delay_ms
         if is_first and delay_ms > 0:
             self._join_phase.begin_first(delay_ms, timeout_ms, now)
@@ -519,6 +532,21 @@ class ClassicGroup:
         else:
             self._join_phase.begin(timeout_ms, now)
         self._alarm_at(self._join_phase.ends_at)
+
+    def _rebalance_timeout_ms(self) -> int:
+        timeout_ms = self._roster.rebalance_timeout_ms()
+        return timeout_ms if self._withholding is None else min(timeout_ms, self._withholding.timeout_ms)
+
+    def _withhold(self, withholding: ClassicWithholding | None) -> None:
+        """Begin, confirm or end a withholding. Rebalance, unless the next assignment is still to come."""
+        self._withholding = withholding
+        if self.state is GroupState.PREPARING and withholding is not None:
+            self._join_phase.shorten(withholding.timeout_ms, self._now.monotonic)
+            self._alarm_at(self._join_phase.ends_at)
+        elif self.state is GroupState.STABLE or (
+            self.state is GroupState.COMPLETING and (withholding is not None or self._is_writing_assignment())
+        ):
+            self._prepare_rebalance()
 
     def _all_joined(self) -> bool:
         return self._roster.joining == len(self._roster) and not self._pending
@@ -533,10 +561,14 @@ class ClassicGroup:
             self._complete_join()
 
     def _complete_join(self) -> None:
-        """Start the next generation with the members that have rejoined, and the static members whose session is alive."""
+        """Start the next generation with the members that have rejoined, and the static members whose session is alive.
+
+        During a withholding, static members must rejoin too, because that shows that they have revoked the partitions.
+        """
         roster = self._roster
-        for member in [m for m in roster.members.values() if m.join_to is NOBODY and m.instance_id is None]:
-            self._remove(member)
+        for member in [m for m in roster.members.values() if m.join_to is NOBODY]:
+            if member.instance_id is None or self._withholding is not None:
+                self._remove(member)
         if roster.members and not roster.elect_joined_leader():
             self._join_phase.postpone(
                 max(roster.rebalance_timeout_ms() / 1000, POSTPONE_MIN_S), self._now.monotonic
@@ -560,7 +592,7 @@ class ClassicGroup:
         self._subscribed = self._subscribed_topics()
         self._enter(GroupState.COMPLETING)
         self._unsynced = set(roster.members)
-        self._sync_at = self._alarm_in(roster.rebalance_timeout_ms() / 1000)
+        self._sync_at = self._alarm_in(self._rebalance_timeout_ms() / 1000)
         leader, generation = roster.leader or "", (self.generation, self.protocol_type, self.protocol_name)
         # There may be thousands of members, so the loop body must not iterate over all of them again.
         for member in roster.members.values():
@@ -593,6 +625,8 @@ class ClassicGroup:
         if member.member_id == self._roster.leader and not self._is_writing_assignment():
             given = dict(event.assignments)
             assignments = {member_id: given.get(member_id, b"") for member_id in self._roster.members}
+            if self._withholding is not None:
+                assignments = {id: self._withholding.without(each) for id, each in assignments.items()}
             self._write(assignments, _AssignmentWrite(self.generation, assignments))
 
     def _sync_error(self, event: Sync) -> ErrorCode:
@@ -746,14 +780,17 @@ class ClassicGroup:
         )
 
     def _record(self, assignments: dict[str, bytes]) -> GroupRecord:
-        members = self._roster.members.values()
+        name = self.protocol_name
+        members = tuple(m.record(name, assignments[m.member_id]) for m in self._roster.members.values())
+        if self._withholding is not None and members:
+            members += (self._withholding.placeholder,)
         return GroupRecord(
             self.protocol_type,
             self.generation,
             self.protocol_name,
             self._roster.leader,
             self.state_timestamp_ms,
-            tuple(member.record(self.protocol_name, assignments[member.member_id]) for member in members),
+            members,
         )
 
     def _written(self, event: Written) -> None:

@@ -35,6 +35,10 @@ class JoinPhase:
         self.is_first = False
         self.ends_at = monotonic + timeout_ms / 1000
 
+    def shorten(self, timeout_ms: int, monotonic: float) -> None:
+        """End the join phase at most `timeout_ms` from now."""
+        self.ends_at = min(self.ends_at, monotonic + timeout_ms / 1000)
+
     def note_newcomer(self) -> None:
         """Record that a new member has joined during the current delay."""
         self.newcomers = True

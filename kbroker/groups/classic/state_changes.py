@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from kbroker.groups.classic.group import ClassicGroup, GroupState
-from kbroker.groups.events import Event, Join, Leave, Sync, Tick, Written
+from kbroker.groups.events import Event, Join, Leave, Sync, Tick, Withhold, Written
 from kbroker.groups.group import Group
 from kbroker.groups.limits import REASON_LENGTH_MAX
 from kbroker.observe import logs
@@ -41,6 +41,8 @@ def _why(event: Event) -> str:
             return _said(f"{who} leaves", first.reason)
         case Tick():
             return "a member timed out"
+        case Withhold():
+            return "offsets are reset"
         case Written():
             return "the generation could not be persisted"
         case Sync():

@@ -139,8 +139,10 @@ def _must_rejoin(state: GroupState, member: Member) -> bool:
         return True
     # An eager consumer stops consuming whenever it rejoins, so ask it to rejoin only once all the partitions that it
     # waits for are free.
+    withholding = state.roster.withholding
     return current.state is MemberState.UNRELEASED and not any(
         state.roster.holders.is_held(topic_id, partition)
+        or (withholding is not None and withholding.includes(topic_id, partition))
         for topic_id, partitions in state.target.assignments.get(member.id, NOTHING).items()
         for partition in partitions.difference(current.assigned.get(topic_id, ()))
     )

@@ -30,6 +30,7 @@ from kbroker.groups.events import (
     Reply,
     Sync,
     Tick,
+    Withhold,
     not_classic,
 )
 from kbroker.groups.kinds import CLASSIC, CONSUMER
@@ -123,6 +124,8 @@ class ConsumerGroup:
                     state.take_matches(event, now)
                 case Recall():
                     state.members.recall()
+                case Withhold():
+                    state.withhold(event.withholding, now)
         except KafkaError as error:
             if isinstance(event, ConsumerHeartbeat):
                 return ConsumerHeartbeatResult(error.code, error.message)
@@ -158,6 +161,12 @@ class ConsumerGroup:
     def is_empty(self) -> bool:
         """Whether the group has no members."""
         return not self._state.members.by_id
+
+    @property
+    def has_released(self) -> bool:
+        """Whether the members have given up the partitions of the current `Withhold`."""
+        withholding = self._state.roster.withholding
+        return withholding is not None and withholding.has_released(self._state)
 
     def deletion_error(self) -> ErrorCode:
         """Return NONE if the group may be deleted, else the error."""

@@ -96,7 +96,10 @@ def _leave(state: GroupState, request: ConsumerHeartbeat, now: Now) -> ConsumerH
     member = state.members.find(request.member_id, request.instance_id)
     # Reset the partitions' assignment epochs, so that the static member's next instance can commit at any epoch.
     if request.epoch == STATIC_LEAVE_EPOCH:
-        state.members.keep_for_successor(member, held_from(member.current.assigned, JOIN_EPOCH), now)
+        kept, withholding = member.current.assigned, state.roster.withholding
+        if withholding is not None:
+            kept = withholding.without(kept)
+        state.members.keep_for_successor(member, held_from(kept, JOIN_EPOCH), now)
     else:
         state.remove(member)
     return ConsumerHeartbeatResult(ErrorCode.NONE, None, member.id, request.epoch)

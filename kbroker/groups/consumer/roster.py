@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 from enum import Enum, auto
+from typing import TYPE_CHECKING
 
 from kbroker.groups.consumer.events import Partitions
 from kbroker.groups.consumer.member import Member, reconcile
@@ -15,6 +16,9 @@ from kbroker.groups.held import owns_exactly
 from kbroker.groups.indexes import Holders, count
 from kbroker.groups.members import MemberState
 from kbroker.groups.target import Assignment
+
+if TYPE_CHECKING:
+    from kbroker.groups.consumer.withholding import ConsumerWithholding
 
 
 class Resend(Enum):
@@ -27,7 +31,7 @@ class Resend(Enum):
 class Roster:
     """Indexes over a group's members. Call `change` for every change to a member. Counters that reach 0 are removed."""
 
-    __slots__ = ("_protocols", "assignors", "classic", "holders", "resending")
+    __slots__ = ("_protocols", "assignors", "classic", "holders", "resending", "withholding")
 
     def __init__(self) -> None:
         # The number of members that use the classic protocol.
@@ -40,6 +44,7 @@ class Roster:
         # By id, the members whose assignment changed without a new member epoch, and that have not reported the new
         # assignment yet. The epoch in such a member's heartbeat does not show whether the member received the change.
         self.resending: dict[str, Resend] = {}
+        self.withholding: ConsumerWithholding | None = None  # set only during a reset of offsets
         self._protocols: Counter[str] = Counter()  # the number of classic members that support each protocol
 
     def change(self, before: Member | None, after: Member | None) -> None:
@@ -78,7 +83,8 @@ class Roster:
 
     def step(self, member: Member, epoch: int, wanted: Assignment, owned: Partitions | None) -> Member:
         """Return the member after one reconciliation step towards `wanted`, its target assignment at `epoch`."""
-        return member._replace(current=reconcile(member.current, epoch, wanted, owned, self.holders.is_held))
+        step = reconcile if self.withholding is None else self.withholding.reconcile
+        return member._replace(current=step(member.current, epoch, wanted, owned, self.holders.is_held))
 
     def common_protocol(self, names: Iterable[str]) -> str | None:
         """Return the first protocol in `names` that all classic members support, or None."""

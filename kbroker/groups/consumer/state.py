@@ -6,7 +6,8 @@ Each method updates the in-memory state and adds its records to `changes`, which
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from math import inf
+from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.cooperative import Work
 from kbroker.coordination.record_building import size_of
@@ -24,6 +25,9 @@ from kbroker.groups.members import MemberKind, Members
 from kbroker.groups.records import Record
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals
 from kbroker.groups.target import NOTHING, Assignment, Planned, Target
+
+if TYPE_CHECKING:
+    from kbroker.groups.consumer.withholding import ConsumerWithholding
 
 # The maximum number of topics that a group's patterns may match, summed over the patterns. This many use about 50 MB of
 # memory. Members whose pattern would exceed the limit are removed.
@@ -239,6 +243,13 @@ class GroupState:
         self.refusals.check(member.id)
         narrowed = self._still_subscribed(member) if self.target.is_outdated else None
         return self.members.reconcile(member, owned, now, narrowed)
+
+    def withhold(self, withholding: ConsumerWithholding | None, now: Now) -> None:
+        """Begin to withhold partitions, or end that if `withholding` is None."""
+        self.roster.withholding = withholding
+        self.members.rebalance_timeout_ms_max = inf if withholding is None else withholding.timeout_ms
+        if withholding is not None:
+            withholding.begin(self, now)
 
     def awaits_target(self, member: Member) -> bool:
         """Return whether the member is about to get a new target assignment."""

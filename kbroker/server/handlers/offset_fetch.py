@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kbroker.cooperative import Steps, Work, slices, wait_for_value
 from kbroker.errors import ErrorCode
-from kbroker.groups.events import NO_MEMBER, FetchedOffsets, Fetcher, Offset
+from kbroker.groups.events import FetchedOffsets, Fetcher, Offset
 from kbroker.protocol.messages.offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -106,6 +106,7 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
             services,
             request.group_id,
             [(name, index) for name, indexes in by_topic for index in indexes],
+            _fetcher(call, None, -1, stable=request.require_stable),
         )
     error, of_each = fetched.error, ErrorCode.NONE
     if error is not ErrorCode.NONE:
@@ -139,8 +140,12 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
     return OffsetFetchResponse(topics=topics, error_code=error)
 
 
+def _fetcher(call: Call, member_id: str | None, epoch: int, *, stable: bool) -> Fetcher:
+    return Fetcher(member_id, epoch, call.client_id or "", call.client_host, stable)
+
+
 def _fetch(
-    services: Services, group_id: str, asked: list[tuple[str, int]], member: Fetcher = NO_MEMBER
+    services: Services, group_id: str, asked: list[tuple[str, int]], member: Fetcher
 ) -> Work[FetchedOffsets]:
     """Return the committed offsets of `asked`, or INVALID_REQUEST if partitions are repeated too often.
 
@@ -173,7 +178,8 @@ def _by_topic(call: Call, fetched: FetchedOffsets) -> Work[list[tuple[str, list[
 def _group(
     services: Services, call: Call, asked: OffsetFetchRequestGroup, *, stable: bool
 ) -> Work[OffsetFetchResponseGroup]:
-    by_id, member = call.version >= TOPIC_IDS_FROM, Fetcher(asked.member_id, asked.member_epoch)
+    by_id = call.version >= TOPIC_IDS_FROM
+    member = _fetcher(call, asked.member_id, asked.member_epoch, stable=stable)
     # For each topic: the id and name for the response, the resolved name (None for an unknown id), and the partitions.
     wanted: list[tuple[bytes, str, str | None, list[int]]] = []
     if asked.topics is None:

@@ -1,0 +1,61 @@
+"""`ClassicWithholding`: keeps partitions from the members of a classic group while their offsets are reset.
+
+The group's leader computes the assignments, so the coordinator removes the partitions from them before it distributes
+them. That rebalance only *announces* the loss: a cooperative member revokes a partition after it has seen an assignment
+without it. A second rebalance confirms it, because a member finishes revoking, and commits, before it joins again.
+
+The withholding is not stored. A coordinator of any version must still hand the partitions out after a failover, so the
+group's record gets a placeholder member. Its session expires as soon as it is loaded, which starts a rebalance.
+"""
+
+from __future__ import annotations
+
+from kbroker.errors import ProtocolError
+from kbroker.groups.committed_offsets import PartitionKey
+from kbroker.groups.events import MemberRecord
+from kbroker.protocol.messages import consumer_protocol as m
+
+PLACEHOLDER = MemberRecord(
+    member_id="withheld-partitions",
+    instance_id=None,
+    client_id="",
+    client_host="",
+    rebalance_timeout_ms=1,
+    session_timeout_ms=1,
+    subscription=m.write(m.ConsumerProtocolSubscription(user_data=None), 0),
+    assignment=b"",
+)
+
+
+def assigned(assignment: bytes) -> list[PartitionKey]:
+    """Return the partitions of an assignment. Raises ProtocolError if it cannot be decoded."""
+    topics = m.read(m.ConsumerProtocolAssignment, assignment).assigned_partitions if assignment else []
+    return [(each.topic, at) for each in topics for at in each.partitions]
+
+
+class ClassicWithholding:
+    """The partitions that no member of one classic group may get."""
+
+    placeholder = PLACEHOLDER
+
+    def __init__(self, partitions: frozenset[PartitionKey], timeout_ms: int) -> None:
+        self.timeout_ms = timeout_ms  # the longest that a rebalance waits for a member
+        # Whether all members of a generation have received an assignment without the partitions.
+        self.is_announced = False
+        # Whether the leader has sent an assignment that could not be decoded, and so may have contained the partitions.
+        self.has_failed = False
+        self._partitions = partitions
+
+    def without(self, assignment: bytes) -> bytes:
+        """Return a member's assignment without the withheld partitions. The assignor's user data is kept."""
+        try:
+            if self._partitions.isdisjoint(assigned(assignment)):
+                return assignment
+        except ProtocolError:
+            self.has_failed = True
+            return assignment
+        read = m.read(m.ConsumerProtocolAssignment, assignment)
+        for each in read.assigned_partitions:
+            each.partitions = [at for at in each.partitions if (each.topic, at) not in self._partitions]
+        read.assigned_partitions = [each for each in read.assigned_partitions if each.partitions]
+        return m.write(read, m.version_of(assignment))

@@ -1,0 +1,118 @@
+"""Decides whether the reset of a running group may start. A preview and the start make the same checks.
+
+No check yields to the event loop, so the group cannot change between the checks and the start.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState
+from kbroker.groups.classic.subscriptions import topics_of
+from kbroker.groups.committed_offsets import PartitionKey, is_of_other_topic
+from kbroker.groups.events import Offset
+from kbroker.groups.group import Group
+from kbroker.groups.kinds import SHARE, STREAMS
+from kbroker.groups.running_reset.members import Holding, holders, holdings
+from kbroker.protocol.messages.own import ResetPartition, ResetRunningGroupRequest, ResetState
+
+if TYPE_CHECKING:
+    from kbroker.groups.group_shard import HostedGroup
+
+UNDECODABLE = "its members' subscriptions or assignments cannot be decoded"
+
+# The name of Kafka Streams' assignor in a classic group. It also puts the partitions into each assignment's user data.
+_STREAMS_ASSIGNOR = "stream"
+
+
+class Verdict(NamedTuple):
+    """The result of the checks. The reset may start if `state` is READY."""
+
+    state: ResetState
+    reason: str
+    # The assigned partitions outside the reset that have no committed offset.
+    uncommitted: list[PartitionKey]
+    partitions: list[ResetPartition]
+
+
+def check(hosted: HostedGroup, request: ResetRunningGroupRequest) -> Verdict:
+    """Check a request whose partitions exist."""
+    members = holdings(hosted.group, hosted.shard.context.env.topics)
+    if reason := why_unsupported(hosted.group, members):
+        return Verdict(ResetState.UNSUPPORTED, reason, [], [])
+    if hosted.reset is not None and hosted.reset.state is ResetState.REVOKING:
+        return Verdict(ResetState.BUSY, "", [], [])
+    holder_of = holders(members)
+    places = [(each.topic, each.partition) for each in request.offsets]
+    others = sorted(_assigned(hosted, holder_of).difference(places))
+    uncommitted = [place for place, at in zip(others, _offsets(hosted, others, {}), strict=True) if at < 0]
+    if not {(each.topic, each.partition) for each in request.never_written}.issuperset(uncommitted):
+        return Verdict(ResetState.UNCOMMITTED, "", uncommitted, [])
+    state, partitions = ResetState.READY, []
+    for each, old in zip(request.offsets, latest_offsets(hosted, places), strict=True):
+        if each.previewed_offset <= each.offset < old:
+            state = ResetState.PASSED
+        partitions.append(
+            ResetPartition(
+                topic=each.topic,
+                partition=each.partition,
+                offset=each.offset,
+                old_offset=old,
+                former_holder=holder_of.get((each.topic, each.partition)),
+            )
+        )
+    return Verdict(state, "", uncommitted, partitions)
+
+
+def why_unsupported(group: Group, members: list[Holding]) -> str:
+    """Return why partitions cannot be withheld from a group, or "" if they can."""
+    if group.kind == SHARE:
+        return "it is a share group"
+    classic = list(group.each_member()) if isinstance(group, ClassicGroup) else []
+    if group.kind == STREAMS or any(
+        protocol.name == _STREAMS_ASSIGNOR for each in classic for protocol in each.protocols
+    ):
+        return "it is a Kafka Streams application"
+    if members and group.protocol_type == "connect":
+        return "its members are Kafka Connect workers"
+    if members and group.protocol_type != CONSUMER_PROTOCOL_TYPE:
+        return "its members are not consumers"
+    if any(each.partitions is None for each in members) or _subscribed(group) is None:
+        return UNDECODABLE
+    return ""
+
+
+def latest_offsets(hosted: HostedGroup, places: list[PartitionKey]) -> list[int]:
+    """Return the offset that a commit would now replace in each partition, or -1 for none."""
+    return _offsets(hosted, places, hosted.offsets.being_written())
+
+
+def _offsets(
+    hosted: HostedGroup, places: list[PartitionKey], pending: Mapping[PartitionKey, Offset]
+) -> list[int]:
+    committed = hosted.offsets.committed
+    ids = {topic: hosted.shard.context.id_of(topic) for topic in {topic for topic, _ in places}}
+    found = ((pending.get(place) or committed.get(*place), ids[place[0]]) for place in places)
+    return [
+        -1 if at is None or is_of_other_topic(at.topic_id, topic_id) else max(at.offset, -1)
+        for at, topic_id in found
+    ]
+
+
+def _assigned(hosted: HostedGroup, held: Mapping[PartitionKey, object]) -> set[PartitionKey]:
+    """Return the existing partitions that members hold, or are about to get in the current rebalance."""
+    topics = hosted.shard.context.env.topics
+    found = {(name, at) for name, at in held if (shape := topics.get(name)) and 0 <= at < shape.partitions}
+    if hosted.group.state != GroupState.STABLE:
+        for name in _subscribed(hosted.group) or ():
+            if shape := topics.get(name):
+                found.update((name, at) for at in range(shape.partitions))
+    return found
+
+
+def _subscribed(group: Group) -> frozenset[str] | None:
+    """Return the members' topics. A classic group's own `subscribed` lacks the members that are just joining."""
+    if isinstance(group, ClassicGroup):
+        return topics_of(each.protocols[0].metadata for each in group.each_member())
+    return group.subscribed()

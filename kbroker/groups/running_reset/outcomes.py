@@ -1,0 +1,102 @@
+"""`Outcomes`: what the consumers of a group have done with the offsets that a reset has written.
+
+The coordinator cannot see a consumer's position. It can see that the member that got a partition has fetched the new
+offset, and that a commit contradicts it: the commit is below the new offset, or it replaces an offset that no member
+has fetched yet. Such a commit is reported, but never refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from kbroker.groups.committed_offsets import PartitionKey
+from kbroker.groups.events import Commit, FetchedOffsets, Fetcher
+from kbroker.groups.running_reset.members import Holding, holders
+from kbroker.protocol.messages.own import ResetMember, ResetPartition
+
+
+class _Committed(NamedTuple):
+    """An accepted commit in one partition of the reset."""
+
+    partition: ResetPartition
+    offset: int
+    is_conflict: bool
+    member: ResetMember | None  # set only for a conflict
+
+
+class Outcomes:
+    """The partitions of one reset. `members` lists the group's current members, which is costly in a large group."""
+
+    def __init__(self, partitions: list[ResetPartition], members: Callable[[], list[Holding]]) -> None:
+        self.partitions: Mapping[PartitionKey, ResetPartition] = {
+            (each.topic, each.partition): each for each in partitions
+        }
+        self._members = members
+        # The latest commit of each open transaction, by producer id and partition.
+        self._in_transaction: dict[int, dict[PartitionKey, _Committed]] = {}
+
+    def report(self) -> list[ResetPartition]:
+        """Return the partitions with their current holders."""
+        members = self._members()
+        holder_of, ids = holders(members), {each.member.member_id for each in members}
+        for place, each in self.partitions.items():
+            former = each.former_holder
+            each.holder = holder_of.get(place)
+            each.is_former_holder_gone = former is not None and former.member_id not in ids
+        return list(self.partitions.values())
+
+    def note_fetch(self, fetcher: Fetcher, fetched: FetchedOffsets) -> None:
+        """Record the new offsets that an OffsetFetch returns to the member that holds their partitions."""
+        hidden = fetched.unstable if fetcher.needs_stable else ()
+        news = [
+            place
+            for place, offset in fetched.offsets.items()
+            if (each := self.partitions.get(place))
+            and not each.is_fetched
+            and each.offset == offset.offset
+            and place not in hidden
+        ]
+        if news:
+            own = holders(each for each in self._members() if _has_sent(each.member, fetcher))
+            for place in own.keys() & news:
+                self.partitions[place].is_fetched = True
+
+    def note_commit(self, commit: Commit) -> None:
+        """Record a commit that follows the new offsets in the log. One in a transaction counts once that is committed."""
+        senders: dict[str, ResetMember] | None = None
+        for topic, at, (offset, *_) in commit.offsets:
+            each = self.partitions.get((topic, at))
+            if each is None or each.conflicting_commit >= 0:
+                continue
+            is_conflict = offset < each.offset or (offset > each.offset and not each.is_fetched)
+            if is_conflict and senders is None:
+                senders = {member.member_id: member for member, _ in self._members()}
+            sender = senders.get(commit.member_id) if is_conflict and senders else None
+            # A negative offset would read as "no commit" in the report.
+            committed = _Committed(each, max(offset, 0), is_conflict, sender)
+            if commit.permit is None:
+                _apply(committed)
+            else:
+                self._in_transaction.setdefault(commit.permit.producer_id, {})[topic, at] = committed
+
+    def note_marker(self, producer_id: int, is_commit: bool) -> None:
+        """Record the end of a producer's transaction."""
+        for committed in self._in_transaction.pop(producer_id, {}).values():
+            if is_commit:
+                _apply(committed)
+
+
+def _has_sent(member: ResetMember, fetcher: Fetcher) -> bool:
+    """Return whether an OffsetFetch comes from a member. Only the consumer protocol puts the member id into it."""
+    if fetcher.member_id:
+        return fetcher.member_id == member.member_id
+    return (fetcher.client_id, fetcher.client_host) == (member.client_id, member.client_host)
+
+
+def _apply(committed: _Committed) -> None:
+    each, offset, is_conflict, member = committed
+    if each.first_commit < 0 and offset != each.offset:
+        each.first_commit = offset
+    if is_conflict and each.conflicting_commit < 0:
+        each.conflicting_commit, each.conflicting_member = offset, member
