@@ -63,6 +63,10 @@ def effect_of(request: Any) -> Effect:
     # A RestoreRecords request without a partition or a leader epoch only checks permissions.
     if api == "RestoreRecords" and request.partition < 0 and not request.leader_epoch_min:
         return Effect.READ
+    if api == "ResetRunningGroup":
+        from kbroker.protocol.messages.own import ResetAction
+
+        return Effect.ADMIN if request.action == ResetAction.START else Effect.READ
     if api == "OffsetCommit":  # a commit without a member id is an offset reset
         return Effect.TRAFFIC if request.member_id else Effect.ADMIN
     if api == "InitProducerId":  # with a transactional id, the request fences that id's current producer

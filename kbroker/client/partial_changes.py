@@ -34,12 +34,12 @@ class Commits:
             raise PartlyApplied(
                 error.code,
                 f"only some offsets of group {self._group} were changed. The group was moved in "
-                f"{_listed(self._accepted)}, but not in {_listed(rejected)}: "
+                f"{listed_places(self._accepted)}, but not in {listed_places(rejected)}: "
                 f"{SENTENCES.get(error.code, 'the broker rejected the offsets')}",
             )
 
 
-def _listed(places: Iterable[Place]) -> str:
+def listed_places(places: Iterable[Place]) -> str:
     """Format partitions by topic, such as "orders:0,1 and payroll:0"."""
     return " and ".join(
         f"{topic}:{','.join(str(index) for _, index in some)}"

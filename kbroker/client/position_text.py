@@ -35,6 +35,15 @@ def parse(text: str, now_ms: int) -> Position:
     raise ValueError(f"{text!r} is not a valid position. Expected {FORMS}")
 
 
+def text_of(where: Position) -> str:
+    """Return a position in a form that `parse` reads. A time means the same wherever and whenever it is parsed."""
+    if where in (BEGINNING, END):
+        return "beginning" if where == BEGINNING else "end"
+    if where.time_ms is not None:
+        return f"@{where.time_ms // 1000}.{where.time_ms % 1000:03}"
+    return str(where.offset) if where.last is None else f"-{where.last}"
+
+
 def is_after(first: Position, second: Position) -> bool:
     """Return whether one position is after another in any partition. Positions of different kinds are not compared."""
     if first.offset is not None and second.offset is not None:

@@ -1,4 +1,4 @@
-"""Plans and checks the reset of a group's offsets. `groups.commit` applies the reset."""
+"""Plans and checks the reset of a group's offsets. `groups.commit` applies it, or else `running_resets`."""
 
 from __future__ import annotations
 
@@ -38,6 +38,9 @@ class Reset(NamedTuple):
     obstacle: str | None
     notices: list[str]  # messages about skipped topics, and what a share group loses
     creates_group: bool
+    has_members: bool
+    # The partitions for which the user must choose a position before a running group can be reset.
+    uncommitted: Sequence[Place] = ()
 
     def effect(self, place: Place) -> str:
         """Describe which offsets of a partition the reset skips or repeats."""
@@ -87,7 +90,8 @@ async def plan_reset(
         new = await within_logs(cluster, asked)
     if described.kind == SHARE:
         notices += [SHARE_GROUP_REPEATS, *await _notices_of_dropped_letters(cluster, group, new)]
-    return Reset(old, new, asked, obstacle_of_members(described), notices, is_new)
+    obstacle = obstacle_of_members(described)
+    return Reset(old, new, asked, obstacle, notices, is_new, has_members=obstacle is not None)
 
 
 async def check_topics(cluster: Cluster, group: str, places: Iterable[Place]) -> dict[str, str]:

@@ -136,6 +136,7 @@ def test_reset_offsets_changes_nothing_without_execute(cli, filled, group):
         "json",
     )
     moved = {"from": 3, "to": 0, "effect": "repeats offsets 0 to 2", "asked": None}
+    moved |= {"result": None, "detail": None}
     assert {"topic": filled, "partition": 1, **moved} == done.json["offsets"][0]
     assert ["1-0", "1-1", "1-2"] == cli("consume", filled, "-g", group, "-e").out.split()
 
