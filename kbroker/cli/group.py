@@ -125,11 +125,11 @@ async def list_(session: Session, state: str | None, only_behind: bool, wants_ti
     ]
     session.show(GROUPS if has_time_lag else GROUPS.without(*time_lag.KEYS), rows)
     _name_unknown_lags(lags)
-    time_lag.explain_unknown(list(standings.values()), "group", is_asked=is_asked)
     if session.is_for_people:
         from kbroker.cli.group_marks import summarize_list
 
         summarize_list(standings.values(), session.commands)
+    time_lag.explain_unchecked_groups(standings.values(), is_asked=is_asked)
     # The groups of an unresponsive broker are missing from the table altogether, so report that as a failure.
     if not is_complete:
         raise Failure(

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import click
 
 from kbroker.cli.output import paragraph, printable
-from kbroker.cli.time_lag import age_text, color_of
+from kbroker.cli.time_lag import age_text, color_of, first_names
 from kbroker.client.commands import ClusterCommands
 from kbroker.client.standing import EXPLAINED_MAX, GroupStanding, Standing, Status, urgency
 from kbroker.sizes import counted, duration_text
@@ -27,21 +27,34 @@ def summarize_list(groups: Iterable[GroupStanding], commands: ClusterCommands) -
     if not marked:
         return
     click.echo()
-    if inactive:
-        names = _some([each.described.group_id for each in inactive], INACTIVE_NAMES_MAX)
-        paragraph(f"{_are(len(inactive), 'group')} inactive (behind, with no members): {names}")
     if running:
-        names = _some(list(map(_with_age, running)), EXPLAINED_MAX)
+        names = first_names(list(map(_with_age, running)), EXPLAINED_MAX)
         paragraph(f"{_are(len(running), 'group')} behind: {names}", fg="yellow", bold=True)
+    for has_members, cause in (False, "with no members"), (True, "only in partitions that no member reads"):
+        if some := [
+            each.described.group_id for each in inactive if bool(each.described.members) == has_members
+        ]:
+            names = first_names(some, INACTIVE_NAMES_MAX)
+            paragraph(f"{_are(len(some), 'group')} inactive (behind, {cause}): {names}")
     first = (running or inactive)[0].described.group_id
     _propose("to see where a group is behind, run", [commands.line("group describe", first)])
 
 
 def explain_group(group: GroupStanding, commands: ClusterCommands, *, is_watched: bool) -> None:
-    """Report committed offsets that are not advancing, and suggest commands that show the next unread records."""
-    if not (marked := group.marked):
+    """Report committed offsets that are not advancing, and suggest commands that show the records around them."""
+    if not group.marked:
         return
     click.echo()
+    if leftovers := group.leftover_topics:
+        _propose(
+            f"no member reads {first_names(leftovers, EXPLAINED_MAX)}. If the group no longer needs these offsets, run",
+            [
+                commands.line("group delete-offsets", group.described.group_id, options=["--topic", topic])
+                for topic in leftovers[:EXPLAINED_MAX]
+            ],
+        )
+    if not (marked := [each for each in group.marked if each.place[0] not in leftovers]):
+        return
     shown = marked[:EXPLAINED_MAX]
     for each in shown:
         if (seconds := each.history.still_seconds) >= STILL_SECONDS_MIN:
@@ -50,10 +63,12 @@ def explain_group(group: GroupStanding, commands: ClusterCommands, *, is_watched
                 f"changed for {duration_text(1000 * int(seconds))}",
                 fg=color_of({"status": each.status}),
             )
-    which = "" if len(marked) == 1 else " in each" if marked == shown else f" in {len(shown)} of them"
+    which = "" if marked == shown else f" in {len(shown)} of them"
     verb = "stuck" if all(each.status is Status.STUCK for each in marked) else "behind"
     _propose(
-        f"the group is {verb} in {counted(len(marked), 'partition')}. To see the next record{which}, run",
+        f"the group is {verb} in {counted(len(marked), 'partition')}. If a record stops a consumer, take its offset from "
+        f"the consumer's log, because it may be before or after the committed offset. "
+        f"To see the nearby records{which}, run",
         [_consume_command(each, commands) for each in shown],
     )
     if group.described.members and not is_watched:
@@ -96,17 +111,9 @@ def trend_in_words(group: GroupStanding, rate: float | None) -> str:
 
 
 def _consume_command(each: Standing, commands: ClusterCommands) -> str:
-    offset = each.unread.offset if each.unread else each.progress.committed
-    options = [
-        "--partition",
-        str(each.place[1]),
-        "--from",
-        str(offset),
-        "-n",
-        "1",
-        "--isolation",
-        "read_uncommitted",
-    ]
+    around = each.surroundings
+    options = ["-p", str(each.place[1]), "--from", str(around.start), "--until", str(around.stop)]
+    options += ["-f", r"%o %s\n", "--isolation", "read_uncommitted"]
     return commands.line("consume", each.place[0], options=options)
 
 
@@ -122,7 +129,3 @@ def _are(count: int, noun: str) -> str:
 
 def _with_age(group: GroupStanding) -> str:
     return group.described.group_id + ("" if group.age_ms is None else f" ({age_text(group.age_ms)})")
-
-
-def _some(names: list[str], count: int) -> str:
-    return ", ".join(names[:count]) + (f" and {len(names) - count:,} more" if len(names) > count else "")

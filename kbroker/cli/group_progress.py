@@ -57,7 +57,7 @@ WATCH_SECONDS = 2.0
 # With --watch, a refresh that takes longer than this is reported as overdue.
 OVERDUE_SECONDS = 3.0
 # Terminal lines that --watch reserves for headings and notes, and extra lines for each partition that is behind or stuck.
-SPARE_LINES, LINES_PER_MARK = 10, 2
+SPARE_LINES, LINES_PER_MARK = 12, 2
 # The length of an abbreviated member id. A classic member's id is its client id followed by a UUID.
 SHORT_ID_LENGTH = 8
 _LAST_UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z")
@@ -70,7 +70,12 @@ PROGRESS = Table(
     "`lag_per_second` and `catch_up_seconds`.",
     Column("topic", "topic", "The topic's name."),
     Column("partition", "partition", "The partition's number.", NUMBER),
-    Column("committed", "committed", "The group's committed offset.", NUMBER),
+    Column(
+        "committed",
+        "committed",
+        "The group's committed offset, at which a restarted consumer resumes.",
+        NUMBER,
+    ),
     Column("end", "end", "The partition's log end offset.", NUMBER),
     Column(
         "lag",
@@ -150,8 +155,9 @@ async def describe(session: Session, group: str, watch: bool, wants_time_lag: bo
     """Show a group's members, committed offsets and lag.
 
     On a terminal, the output marks the partitions whose oldest unread record is at least a minute old, and proposes the
-    command that shows that record. With --watch, a partition is marked as stuck once the group has had members, unread
-    records and an unchanged offset for a minute.
+    command that shows the records around the committed offset. The record on which a consumer fails may be before or
+    after that offset. With --watch, a partition is marked as stuck once it has had a member, unread records and an
+    unchanged offset for a minute.
 
     The output also shows open transactions, retries and dead letters that block the group. See docs/stuck-group.md
     to troubleshoot a group that makes no progress.
@@ -173,7 +179,7 @@ async def describe(session: Session, group: str, watch: bool, wants_time_lag: bo
     else:
         _print(session, seen)
     if seen.standing:
-        time_lag.explain_unknown([seen.standing], "partition", is_asked=wants_time_lag)
+        time_lag.explain_unchecked_partitions(seen.standing, is_asked=wants_time_lag)
 
 
 async def _watch(session: Session, cluster: Cluster, group: str, budget: Budget | None) -> NoReturn:
@@ -191,7 +197,7 @@ async def _watch(session: Session, cluster: Cluster, group: str, budget: Budget 
         click.clear()
         paragraph(f"{session.target} at {seen_at}. Press Ctrl-C to stop", dim=True)
         _print(session, seen, trend=trend_in_words(seen.standing, rate))
-        time_lag.explain_unknown([seen.standing], "partition", is_asked=budget is not None)
+        time_lag.explain_unchecked_partitions(seen.standing, is_asked=budget is not None)
 
     def warn(problem: str) -> None:
         words = f"not updated since {seen_at}, still trying. {problem}"

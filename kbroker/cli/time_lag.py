@@ -7,8 +7,8 @@ always runs it, with higher limits. `client/standing.py` is imported only when a
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -17,14 +17,13 @@ from kbroker.cli.output import Column, Format, Row, paragraph
 from kbroker.sizes import counted, duration_text
 
 if TYPE_CHECKING:
-    from kbroker.client.standing import GroupStanding, Standing
+    from kbroker.client.standing import Doubt, GroupStanding, Standing
     from kbroker.client.unread import Budget
 
 # The limits of the lookup that --time-lag asks for.
 SECONDS_MAX, READS_PER_BROKER_MAX, BYTES_PER_BROKER_MAX = 30.0, 100_000, 1 << 30
 KEYS = ("time_lag_ms", "status")
 _COLORS = {"stuck": "red", "behind": "yellow"}
-_DENIED = "you are not authorized to read"
 _UNITS_MS = (86_400_000, 3_600_000, 60_000, 1000)
 
 time_lag_option = click.option(
@@ -55,8 +54,8 @@ def columns(subject: str) -> tuple[Column, Column]:
         Column(
             "status",
             "status",
-            "`ok`, `behind` if the time lag is a minute or more, or `inactive` if the group is behind and has no "
-            f"members. Only `group describe --watch` can show `stuck`. {only}",
+            "`ok`, `behind` if the time lag is a minute or more, or `inactive` if no member reads the records that "
+            f"are behind. Only `group describe --watch` can show `stuck`. {only}",
         ),
     )
 
@@ -86,40 +85,39 @@ def budget_of(*, is_asked: bool) -> Budget | None:
     )
 
 
-def explain_unknown(groups: Sequence[GroupStanding], subject: str, *, is_asked: bool) -> None:
-    """Say on stderr how many groups or partitions could not be checked, and why."""
-    counts: Counter[str] = Counter()
-    for group in groups:
-        causes = [
-            cause for each in group.partitions if (cause := _why_unknown(each, group, is_asked=is_asked))
-        ]
-        if subject == "partition":
-            counts.update(causes)
-        elif group.is_unchecked and causes:
-            counts[_DENIED if _DENIED in causes else causes[0]] += 1
-    for cause, count in counts.items():
-        words = f"{cause} {_unreadable_topics(groups)}" if cause == _DENIED else cause
-        paragraph(f"the time lag of {counted(count, subject)} is unknown: {words}", err=True)
+def explain_unchecked_partitions(group: GroupStanding, *, is_asked: bool) -> None:
+    """Say on stderr how many of a group's partitions could not be checked, and why."""
+    for doubt, places in group.doubts.items():
+        _explain(counted(len(places), "partition"), doubt, [group], is_asked=is_asked)
 
 
-def _why_unknown(each: Standing, group: GroupStanding, *, is_asked: bool) -> str | None:
-    """Return why a partition's time lag is unknown, or None if it is known or the cause is reported elsewhere."""
-    if each.is_uncommitted:
-        return (
-            "no offset has been committed for an assigned partition. The consumer may not commit offsets, may "
-            "not have received a record yet, or may be blocked before its first commit"
-        )
-    if not (each.is_unchecked and each.lag):
-        return None
-    if each.unread:
-        is_dated = each.unread.timestamp >= 0
-        return (
-            "the next record's timestamp is in the future" if is_dated else "the next record has no timestamp"
-        )
-    if each.place[0] in group.unreadable:
-        return _DENIED
-    fix = "A broker or its bucket may be down" if is_asked else "Pass --time-lag to raise them"
-    return f"the records were not read within the time and size limits. {fix}"
+def explain_unchecked_groups(groups: Iterable[GroupStanding], *, is_asked: bool) -> None:
+    """Say on stderr which groups could not be checked, and why. Groups with members are named first."""
+    from kbroker.client.standing import EXPLAINED_MAX
+
+    by_doubt: dict[Doubt, list[GroupStanding]] = defaultdict(list)
+    for group in sorted(groups, key=lambda each: (not each.described.members, each.described.group_id)):
+        if group.is_unchecked:
+            by_doubt[next(iter(group.doubts))].append(group)
+    for doubt, some in by_doubt.items():
+        names = first_names([each.described.group_id for each in some], EXPLAINED_MAX)
+        _explain(f"{counted(len(some), 'group')} ({names})", doubt, some, is_asked=is_asked)
+
+
+def first_names(names: Sequence[str], count: int) -> str:
+    """Return the first `count` names, and the number of the others."""
+    return ", ".join(names[:count]) + (f" and {len(names) - count:,} more" if len(names) > count else "")
+
+
+def _explain(subject: str, doubt: Doubt, groups: Sequence[GroupStanding], *, is_asked: bool) -> None:
+    from kbroker.client.standing import Doubt
+
+    words = str(doubt)
+    if doubt is Doubt.DENIED:
+        words = f"you are not authorized to read {_unreadable_topics(groups)}"
+    elif doubt is Doubt.NOT_READ:
+        words += ". A broker or its bucket may be down" if is_asked else ". Pass --time-lag to raise them"
+    paragraph(f"the time lag of {subject} is unknown: {words}", err=True)
 
 
 def _unreadable_topics(groups: Sequence[GroupStanding]) -> str:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.group_kinds import SHARE, Description
-from kbroker.client.lag import Progress, known_lag
+from kbroker.client.lag import Progress, assigned_places, has_member, known_lag
 from kbroker.client.unread import Unread
 
 # If two observations are further apart than this and share no member, the history is reset, because the group may
@@ -28,7 +28,7 @@ RATE_SECONDS_MAX, RATE_SECONDS_MIN, COMMIT_SECONDS_MAX = 120.0, 5.0, 35.0
 class History(NamedTuple):
     """A group's progress in one partition across earlier observations. The defaults apply to the first observation."""
 
-    still_seconds: float = 0.0  # how long the group has had members and lag without making progress
+    still_seconds: float = 0.0  # how long the partition has had a member and lag without any progress
     # The part of `still_seconds` during which the same record is known to have been unread.
     waiting_seconds: float = 0.0
     # Whether the committed offset has reached an end offset that was sampled within the last ENDS_SECONDS.
@@ -60,7 +60,7 @@ class GroupWatch:
         Each row has a partition's offsets and its next unread record, or None if that record was not fetched.
         """
         members = frozenset(member.member_id for member in described.members)
-        histories = []
+        assigned, histories = assigned_places(described), []
         for row, unread in rows:
             last = self._seen.get(row.place)
             if last and now - last.at > GAP_SECONDS_MAX and members.isdisjoint(last.members):
@@ -71,7 +71,7 @@ class GroupWatch:
                 ends += ((now, row.end),)
             still, waiting = None, None
             if (
-                members
+                has_member(row.place, assigned)
                 and row.committed is not None
                 and row.lag != 0
                 and (not unread or unread.offset is not None)

@@ -3,6 +3,9 @@
 The coordinator is first asked for a group's members and offsets, and then the leaders are asked for the end offsets.
 This order ensures that an end offset is never older than a committed offset.
 
+The lag covers every partition of the topics that a group reads, including those that it has neither been assigned nor
+committed in. Otherwise a group that has not noticed a new partition would seem to have caught up.
+
 For a list of groups, each coordinator is asked about many groups per request, and each leader is asked once. A group
 that is missing from a batched result is requested individually, which retries it or reports its error.
 """
@@ -18,7 +21,7 @@ from typing import NamedTuple
 from kbroker.client.admin import LATEST, Place, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, GivenUp
-from kbroker.client.group_kinds import CLASSIC, KINDS, SHARE, Description, describe_all_as
+from kbroker.client.group_kinds import CLASSIC, CONSUMER, KINDS, SHARE, STREAMS, Description, describe_all_as
 from kbroker.client.groups import committed, committed_of_all, describe_listed
 from kbroker.client.share_offsets import start_offsets
 from kbroker.client.tasks import all_of
@@ -90,10 +93,27 @@ def known_lag(lags: Iterable[int | None]) -> tuple[int | None, int]:
     return sum(known) if known else None, len(lags) - len(known)
 
 
+def assigned_places(described: Description) -> set[Place] | None:
+    """Return the partitions that the group's members have or are about to get, or None if they are unknown.
+
+    They are unknown while an assignment is being computed, and in a classic group whose assignments cannot be decoded.
+    """
+    if not described.members:
+        return set()
+    places = {place for member in described.members for place in (*member.assigned, *(member.target or ()))}
+    is_settled = described.group_state in ("Stable", "Reconciling")
+    return places if is_settled and (places or described.kind != CLASSIC) else None
+
+
+def has_member(place: Place, assigned: set[Place] | None) -> bool:
+    """Return whether a member may be reading a partition. `assigned` is the result of `assigned_places`."""
+    return assigned is None or place in assigned
+
+
 async def progress_of(cluster: Cluster, described: Description) -> list[Progress]:
-    """Return a row for each partition that the group has committed in or is assigned."""
-    offsets = await _offsets_of(cluster, described)
-    return _rows(offsets, await known_offsets(cluster, offsets.committed, LATEST))
+    """Return a row for each partition of the topics that the group reads, and for its other committed offsets."""
+    name = described.group_id
+    return (await _with_ends(cluster, {name: await _offsets_of(cluster, described)}))[name][1]
 
 
 async def lags_of(cluster: Cluster, groups: Sequence[ListedGroup], *, seconds: float | None = None) -> Lags:
@@ -110,12 +130,39 @@ async def lags_of(cluster: Cluster, groups: Sequence[ListedGroup], *, seconds: f
             await all_of(_ask_coordinator(cluster, some, results) for some in by_coordinator.values())
     told = {group: each for group, each in results.items() if isinstance(each, _Offsets)}
     errors = {group: each for group, each in results.items() if isinstance(each, KafkaError | ClientError)}
-    places = {place for each in told.values() for place in each.committed}
     try:
-        ends = await known_offsets(cluster, places, LATEST)
+        return Lags(await _with_ends(cluster, told), errors)
     except KafkaError as error:
         return Lags({}, errors | dict.fromkeys(told, error))
-    return Lags({group: (each.described, _rows(each, ends)) for group, each in told.items()}, errors)
+
+
+async def _with_ends(
+    cluster: Cluster, groups: Mapping[str, _Offsets]
+) -> dict[str, tuple[Description, list[Progress]]]:
+    """Look up the partitions and end offsets of the groups' topics, and return each group's description and rows."""
+    topics = {topic for each in groups.values() for topic, _ in each.committed}
+    listed = (await cluster.metadata(sorted(topics))).topics if topics else []
+    counts = {topic.name or "": len(topic.partitions) for topic in listed}
+    places = {
+        group: {
+            (topic, index) for topic in _topics_read(each) for index in range(counts.get(topic, 0))
+        }.union(each.committed)
+        for group, each in groups.items()
+    }
+    ends = await known_offsets(cluster, set().union(*places.values()), LATEST)
+    return {group: (each.described, _rows(each, places[group], ends)) for group, each in groups.items()}
+
+
+def _topics_read(offsets: _Offsets) -> set[str]:
+    """Return the topics of which a group reads every partition.
+
+    A stopped or rebalancing group is assumed to read the topics in which it has offsets. A group that has never had
+    members reads none, because its consumers choose their own partitions.
+    """
+    if offsets.described.protocol_type not in (CONSUMER, SHARE, STREAMS):
+        return set()
+    assigned = assigned_places(offsets.described) or ()
+    return {topic for topic, _ in assigned or offsets.committed}
 
 
 async def _ask_coordinator(
@@ -184,10 +231,12 @@ async def _offsets_of(
     return _Offsets(described, {**offsets, **known})
 
 
-def _rows(offsets: _Offsets, ends: Mapping[Place, int]) -> list[Progress]:
+def _rows(offsets: _Offsets, places: Iterable[Place], ends: Mapping[Place, int]) -> list[Progress]:
     owners, rows = _owners(offsets.described), []
-    for place, offset in sorted(offsets.committed.items()):
-        end = ends.get(place)
+    for place in sorted(places):
+        offset, end = offsets.committed.get(place), ends.get(place)
+        if end == 0 and not offsets.described.members and place not in offsets.committed:
+            continue  # a partition that never held a record must not make a stopped group's total lag unknown
         if offsets.counted is not None:
             lag = offsets.counted.get(place)
         else:

@@ -4,9 +4,14 @@ A running group always has some lag, so the number of unread offsets proves noth
 
 - One observation can show that a group is *behind*: its oldest unread record is at least a minute old. That record's
   timestamp may be an old event time, so a group that is behind may still be making progress.
-- A group without members that is behind is *inactive*. It may have crashed, be between two runs, or be abandoned.
-- A group is *stuck* if it has had members, the same unread record and no progress throughout a minute. That takes repeated
-  observations, which a `GroupWatch` remembers, and a read of the record, because an offset may be a transaction marker.
+- A partition that is behind and that no member reads is *inactive*. The group may have crashed, be between two runs or
+  be abandoned, or it may have moved on to other topics.
+- A partition is *stuck* if it has had a member, the same unread record and no progress throughout a minute. That takes
+  repeated observations, which a `GroupWatch` remembers, and a read of the record, because an offset may be a transaction
+  marker.
+
+*Unread* means at or after the committed offset, which is only where a restart resumes. The record on which a consumer
+fails may be before or after it, depending on when the client commits, and the broker cannot know which record that is.
 
 `lag.py` supplies the offsets, and `unread.py` the records. A status is None if the facts do not suffice.
 """
@@ -20,9 +25,9 @@ from typing import NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.group_kinds import Description
+from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.group_watch import GroupWatch, History
-from kbroker.client.lag import Progress, known_lag
+from kbroker.client.lag import Progress, assigned_places, has_member, known_lag
 from kbroker.client.unread import Budget, Lookup, Unread, Wanted, look_up
 
 # A group counts as behind or stuck only after this time. Even a healthy group has lag between two commits, which are 5 s
@@ -33,6 +38,8 @@ BEHIND_SECONDS = STUCK_SECONDS = 60
 LOOKUP_SECONDS, READS_PER_BROKER = 1.0, 300
 # The maximum number of partitions or groups that the output explains individually.
 EXPLAINED_MAX = 5
+# The number of offsets on each side of the committed offset that help the user to find a failing record.
+SURROUNDING_OFFSETS = 5
 
 
 class Status(StrEnum):
@@ -42,6 +49,21 @@ class Status(StrEnum):
     BEHIND = "behind"
     INACTIVE = "inactive"
     OK = "ok"
+
+
+class Doubt(StrEnum):
+    """The reason why a group's status in a partition is unknown. A group is explained by the first one that applies."""
+
+    DENIED = "you are not authorized to read the topic"
+    NO_LEADER = "the partition's leader did not report its lag"
+    UNASSIGNED = "a partition has records, but no committed offset and no member"
+    UNCOMMITTED = (
+        "no offset has been committed for an assigned partition. The consumer may not commit offsets, may "
+        "not have received a record yet, or may be blocked before its first commit"
+    )
+    FUTURE = "the oldest unread record's timestamp is in the future"
+    UNDATED = "the oldest unread record has no timestamp"
+    NOT_READ = "the records were not read within the time and size limits"
 
 
 _RANKS = {status: rank for rank, status in enumerate([*Status, None])}
@@ -58,8 +80,7 @@ class Standing(NamedTuple):
     is_recent: bool = False
     history: History = History()
     status: Status | None = None
-    # Whether the partition is assigned to a member and may have records, but has no committed offset.
-    is_uncommitted: bool = False
+    is_uncommitted: bool = False  # whether the partition may have records, but has no committed offset
 
     @property
     def place(self) -> Place:
@@ -70,6 +91,12 @@ class Standing(NamedTuple):
     def lag(self) -> int | None:
         """The number of unread offsets, or 0 if they contain only transaction markers and aborted records."""
         return 0 if self.unread is not None and self.unread.offset is None else self.progress.lag
+
+    @property
+    def surroundings(self) -> range:
+        """The offsets around the one at which a restart resumes."""
+        resume = (self.unread and self.unread.offset) or self.progress.committed or 0
+        return range(max(resume - SURROUNDING_OFFSETS, 0), resume + SURROUNDING_OFFSETS + 1)
 
     @property
     def is_beyond_end(self) -> bool:
@@ -122,8 +149,24 @@ class GroupStanding(NamedTuple):
 
     @property
     def is_unchecked(self) -> bool:
-        """Whether the status is unknown because some partition, in which the group may be behind, could not be checked."""
-        return self.status is None and any(each.is_unchecked for each in self.partitions)
+        """Whether a partition could not be checked, and the group may be behind in it without being marked as such."""
+        return self.status in (None, Status.INACTIVE) and any(each.is_unchecked for each in self.partitions)
+
+    @property
+    def doubts(self) -> dict[Doubt, list[Place]]:
+        """The partitions that could not be checked, by reason, in the order of `Doubt`."""
+        found: dict[Doubt, list[Place]] = {doubt: [] for doubt in Doubt}
+        for each in self.partitions:
+            if each.is_unchecked:
+                found[_doubt_of(each, self.unreadable)].append(each.place)
+        return {doubt: places for doubt, places in found.items() if places}
+
+    @property
+    def leftover_topics(self) -> list[str]:
+        """The topics that no member reads, and in which the group is inactive although it has members."""
+        read = {topic for topic, _ in assigned_places(self.described) or ()}
+        inactive = {each.place[0] for each in self.partitions if each.status is Status.INACTIVE}
+        return sorted(inactive - read) if self.described.members else []
 
     @property
     def marked(self) -> list[Standing]:
@@ -141,9 +184,19 @@ def urgency(each: Standing | GroupStanding) -> tuple[int, int, int]:
     return _RANKS[each.status], -(each.age_ms or 0), -(each.lag or 0)
 
 
-def status_of(each: Standing, *, has_members: bool) -> Status | None:
-    """Return the status of a group in one partition."""
-    behind = Status.BEHIND if has_members else Status.INACTIVE
+def _doubt_of(each: Standing, unreadable: frozenset[str]) -> Doubt:
+    if each.is_uncommitted and each.progress.end is not None:
+        return Doubt.UNCOMMITTED if each.progress.member else Doubt.UNASSIGNED
+    if each.lag is None:
+        return Doubt.NO_LEADER
+    if each.unread:
+        return Doubt.FUTURE if each.unread.timestamp >= 0 else Doubt.UNDATED
+    return Doubt.DENIED if each.place[0] in unreadable else Doubt.NOT_READ
+
+
+def status_of(each: Standing, *, is_assigned: bool) -> Status | None:
+    """Return the status of a group in one partition. `is_assigned` is False if no member reads the partition."""
+    behind = Status.BEHIND if is_assigned else Status.INACTIVE
     if each.lag == 0:
         return Status.OK
     if each.lag is None:
@@ -177,9 +230,10 @@ async def standings_of(
     to them. With `keep_records`, the result includes the oldest unread records themselves, truncated.
     """
     groups, now, now_ms = list(groups), clock(), time.time_ns() // 1_000_000
+    assigned = {described.group_id: assigned_places(described) for described, _ in groups}
     wanted = [
-        Wanted(described.group_id, bool(described.members), (row.place, row.committed), row.end)
-        for described, rows in groups
+        Wanted(name, has_member(row.place, assigned[name]), (row.place, row.committed), row.end)
+        for name, rows in ((described.group_id, rows) for described, rows in groups)
         for row in rows
         if row.lag and row.committed is not None and row.end is not None
     ]
@@ -210,13 +264,17 @@ def judge(
     """Compute a group's time lag and status from a lookup. `now` is monotonic time, and `now_ms` is wall clock time."""
     read = [(row, lookup.unread.get((row.place, row.committed or 0)) if row.lag else None) for row in rows]
     histories = watch.add(now, described, read) if watch else [History()] * len(rows)
-    partitions = []
+    assigned, partitions = assigned_places(described), []
     for (row, unread), history in zip(read, histories, strict=True):
         is_recent = (row.place, row.committed) in lookup.recent
         is_empty = row.end == 0 or row.place in lookup.empty
-        is_uncommitted = row.committed is None and row.member is not None and not is_empty
+        # A share group without members has no start offset in the partitions that it has never fetched.
+        is_expected = bool(described.members) or described.kind != SHARE
+        is_uncommitted = row.committed is None and is_expected and not is_empty
         facts = Standing(row, unread, _age_ms(row, unread, now_ms), is_recent, history, None, is_uncommitted)
-        partitions.append(facts._replace(status=status_of(facts, has_members=bool(described.members))))
+        partitions.append(
+            facts._replace(status=status_of(facts, is_assigned=has_member(row.place, assigned)))
+        )
     unreadable = frozenset(row.place[0] for row in rows if row.place[0] in lookup.unreadable)
     return _in_total(described, partitions, unreadable)
 
@@ -236,7 +294,12 @@ def _in_total(
     status = min((each.status for each in partitions), key=_RANKS.__getitem__, default=None)
     if status is Status.OK and any(each.is_unchecked for each in partitions):
         status = None
-    age_ms = max((each.age_ms for each in partitions if each.age_ms is not None), default=None)
+    # Old offsets in another topic must not inflate the time lag of a group whose members are behind.
+    ignored = Status.INACTIVE if status in (Status.STUCK, Status.BEHIND) else ""
+    age_ms = max(
+        (each.age_ms for each in partitions if each.age_ms is not None and each.status != ignored),
+        default=None,
+    )
     ageless = [
         each
         for each in partitions

@@ -6,8 +6,8 @@ So each leader is asked in two stages:
 
 1. One ListOffsets request finds the first recent record of every partition. A group whose offset has reached that record
    is *recent*: all that it has left to read was written later. This needs only DESCRIBE, and covers all groups at once.
-2. The reads go to the other offsets first. Every group gets one read before any group gets a second, and groups with
-   members come before those without. Recent offsets get the reads that are left.
+2. The reads go to the other offsets first. Every group gets one read before any group gets a second, and assigned
+   partitions come before the others. Recent offsets get the reads that are left.
 
 A broker sends a batch whole, however large it is. So each leader gets one Fetch at a time, a response is dropped as soon
 as its first record is known, and the reads stop once the budget's bytes have arrived.
@@ -60,7 +60,7 @@ class Wanted(NamedTuple):
     """A group's committed offset in a partition in which the group has lag."""
 
     group: str
-    has_members: bool
+    has_member: bool  # whether the partition is assigned
     spot: Spot
     end: int
 
@@ -172,10 +172,12 @@ def _by_urgency(wanted: Iterable[Wanted], recent: set[Spot]) -> list[Wanted]:
     """Return one entry for each distinct committed offset, in the order in which they should be read."""
     turns: Counter[str] = Counter()
     ranked = []
-    for each in sorted(wanted, key=lambda each: (each.spot in recent, each.spot[1] - each.end)):
+    for each in sorted(
+        wanted, key=lambda each: (each.spot in recent, not each.has_member, each.spot[1] - each.end)
+    ):
         turn = turns[each.group]
         turns[each.group] += 1
-        ranked.append(((each.spot in recent, turn > 0, not each.has_members, turn), each))
+        ranked.append(((each.spot in recent, turn > 0, not each.has_member, turn), each))
     ranked.sort(key=lambda pair: pair[0])
     return list({each.spot: each for _, each in ranked}.values())
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -26,12 +26,25 @@ from kbroker.client.unread import Budget
 from kbroker.errors import KafkaError
 
 CHECK_SECONDS, REUSE_SECONDS = 1.2, 30.0
-# An inactive group with unread records older than this is probably abandoned or runs rarely. The overview counts such
-# groups but does not list them.
+# An inactive group with unread records older than this is probably abandoned or runs rarely. The overview names such
+# groups only after the others.
 INACTIVE_SECONDS_MAX = 3600
 # Once this many groups have a `GroupWatch`, another group gets one only if its page is opened. A `GroupWatch` is
 # dropped after `WATCH_SECONDS` without use.
 WATCHES_MAX, WATCH_SECONDS = 200, 600.0
+
+
+class Named(NamedTuple):
+    """The first few groups of a category, and the number of all its groups."""
+
+    # Each group's id and standing. The standing is None if the group's coordinator did not describe the group.
+    first: Sequence[tuple[str, GroupStanding | None]] = ()
+    total: int = 0
+
+    @classmethod
+    def of(cls, names: Sequence[str], found: Mapping[str, GroupStanding | None]) -> Named:
+        """Return the groups with these ids, which are in order of urgency."""
+        return cls([(name, found.get(name)) for name in names[:EXPLAINED_MAX]], len(names))
 
 
 class Summary(NamedTuple):
@@ -41,8 +54,8 @@ class Summary(NamedTuple):
     total: int | None = None  # the number of groups, or None if they could not be listed
     listed: Sequence[GroupStanding] = ()  # the most urgent groups that need attention
     unlisted: int = 0  # the number of groups that need attention but do not fit in `listed`
-    long_inactive: int = 0
-    unchecked: int = 0
+    long_inactive: Named = Named()
+    unchecked: Named = Named()
     silent: Sequence[int] = ()  # ids of the brokers that did not respond, whose groups are missing
 
 
@@ -125,15 +138,30 @@ class Attention:
         marked = sorted((each for each in found.values() if each.is_marked), key=urgency)
         urgent = [each for each in marked if not _is_long_inactive(each)]
         self._cleared = {name for name, each in found.items() if not (each.is_marked or each.is_unchecked)}
+        unchecked = [
+            each.group_id
+            for each in listed
+            if each.group_id not in found or found[each.group_id].is_unchecked
+        ]
+        # A group that stopped an hour ago is more likely to be missed than one that stopped last month.
+        long_inactive = [
+            each.described.group_id
+            for each in sorted(filter(_is_long_inactive, marked), key=_staleness)
+            if not each.is_unchecked
+        ]
         return Summary(
             began,
             len(listed),
             urgent[:EXPLAINED_MAX],
             len(urgent[EXPLAINED_MAX:]),
-            len(marked) - len(urgent),
-            len(listed) - len(marked) - len(self._cleared),
+            Named.of(long_inactive, found),
+            Named.of(unchecked, found),
             sorted(cluster.silent),
         )
+
+
+def _staleness(group: GroupStanding) -> tuple[bool, int]:
+    return bool(group.described.members), group.age_ms or 0
 
 
 def _is_long_inactive(group: GroupStanding) -> bool:

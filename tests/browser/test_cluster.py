@@ -80,7 +80,7 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded, peer_kind)
             assert [200, 200] == [page.goto(path).status for path in ("/", f"/groups/{name}s")]
         expect(bob.locator(".reason")).to_contain_text("you are not allowed to read the topic")
         bob.goto("/")
-        expect(bob.locator("#groups-checked")).to_contain_text("1 group could not be checked")
+        expect(bob.locator(".named-groups")).to_contain_text("you are not authorized to read the topic")
         bob.goto("/groups")
         expect(bob.locator("td:first-child a")).to_have_text(["bobs"])
         for path in (

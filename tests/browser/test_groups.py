@@ -40,11 +40,13 @@ def test_a_stuck_group_shows_its_record_member_and_transaction_and_skips_the_rec
             expect(page.get_by_role("img", name="Lag")).to_be_visible()
             expect(page.locator(".reason")).to_contain_text("at offset 1 for at least")
         assert 0 == page.locator("#injected").count()
-        page.get_by_role("link", name="Skip it").click()
+        page.get_by_role("link", name="Reset this partition").click()
+        page.get_by_label("To the position").fill("2")
+        page.get_by_role("button", name="Preview").click()
         expect(page.get_by_role("alert")).to_contain_text(". Stop its consumers first")
 
     page.reload()
-    expect(page.get_by_role("region", name="Preview")).to_contain_text("skips 1 offset")
+    expect(page.get_by_role("region", name="Preview")).to_contain_text("skips offset 1")
     page.get_by_role("button", name="Reset to these offsets").click()
     expect(page.locator(".figures")).to_contain_text("caught up")
 
@@ -77,7 +79,7 @@ def test_the_overview_leads_from_a_stuck_group_to_its_record_and_then_drops_the_
         expect(page.get_by_role("row", name=group).locator(".badge")).to_have_text(["Stable", "stuck"])
         page.go_back()
         row.get_by_role("link").click()
-        expect(page.get_by_role("heading", name="Why it is stuck")).to_be_visible()
+        expect(page.get_by_role("heading", name="Where it is stuck")).to_be_visible()
         expect(page.locator(".reason")).to_contain_text("poison")
 
         page.goto("/")

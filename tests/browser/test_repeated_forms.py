@@ -117,9 +117,9 @@ def test_a_previewed_reset_is_changed_only_through_a_new_preview(page, peer, top
     expect(page.get_by_label("To the position")).to_have_value("1")
     page.get_by_label("To the position").fill("2")
     page.get_by_role("button", name="Preview").click()
-    expect(page.get_by_role("region", name="Preview")).to_contain_text("skips 2 offsets")
+    expect(page.get_by_role("region", name="Preview")).to_contain_text("skips offsets 0 to 1")
     commit(peer.plain.servers, topic, topic, 3)
     page.get_by_role("button", name="Reset to these offsets").click()
 
     expect(page.get_by_role("alert")).to_contain_text("Nothing was done")
-    expect(page.get_by_role("region", name="Preview")).to_contain_text("reads 1 offset again")
+    expect(page.get_by_role("region", name="Preview")).to_contain_text("repeats offset 2")

@@ -5,6 +5,7 @@ import os
 import pty
 import re
 import select
+import shlex
 import signal
 import subprocess
 import sys
@@ -15,13 +16,14 @@ from types import SimpleNamespace
 import pytest
 
 from kbroker.cli.group_marks import catch_up_seconds, trend_in_words
+from kbroker.client.group_kinds import Description, Member
 from kbroker.client.lag import Progress
 from kbroker.client.standing import GroupStanding, Status, judge
 from kbroker.testing import Broker, FaultyBroker
 from tests.cli.conftest import LIMIT_S, ending
 from tests.support.acls import AUTHORIZER, allow, set_acls
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_groups import commit, join
+from tests.support.raw_groups import assignment, commit, join
 from tests.support.shown_commands import type_into_terminal
 from tests.support.transactions import leave_hanging
 
@@ -33,19 +35,6 @@ PATIENT = (
     "from kbroker.cli import group_progress; group_progress.WATCH_SECONDS = 0.1; "
     "from kbroker.__main__ import main; main()"
 )
-
-
-def assignment(topic, count):
-    """Return version 0 of a classic consumer's assignment."""
-    partitions = b"".join(number.to_bytes(4) for number in range(count))
-    return (
-        b"\0\0\0\0\0\1"
-        + len(topic).to_bytes(2)
-        + topic.encode()
-        + count.to_bytes(4)
-        + partitions
-        + b"\xff" * 4
-    )
 
 
 def block(broker, raw):
@@ -86,8 +75,8 @@ def test_a_list_on_a_terminal_marks_the_groups_that_are_behind_and_names_them_la
         "billing Stable classic consumer 1 7 2 h behind",
         "retired Empty classic - 0 2 2 h inactive",
         "",
-        "1 group is inactive (behind, with no members): retired",
         "1 group is behind: billing (2 h)",
+        "1 group is inactive (behind, with no members): retired",
     ] == lines[2:8]
     assert lines[-1].startswith("kbroker group describe billing")
 
@@ -101,8 +90,8 @@ def test_a_description_fits_and_proposes_five_commands_that_show_the_records(ter
     assert ["ok", *["behind"] * 7] == [line.split()[-1] for line in table[3:]]
     assert (1, False) == (len(re.findall(r"-[0-9a-f]{12}\b", shown)), "poison" in shown)
     proposed = re.findall(r"^  kbroker (consume .*)", shown, re.MULTILINE)
-    assert [f"poison {number}\n" for number in (7, 6, 5, 4, 3)] == [
-        cli(*each.split()).out for each in proposed
+    assert [f"0 good\n1 poison {number}\n" for number in (7, 6, 5, 4, 3)] == [
+        cli(*shlex.split(each)).out for each in proposed
     ]
 
 
@@ -161,8 +150,13 @@ def test_a_watch_on_a_terminal_names_the_stuck_partitions_until_ctrl_c(environme
 
     first, second = (frame.decode() for frame in frames[1:3])
     assert ("stuck" in first, "measuring how fast the lag changes" in first) == (False, True)
-    for words in ("the group is stuck in 7 partitions", "and 2 more rows", "--partition 7 --from 1"):
-        assert words in second
+    for words in (
+        "the group is stuck in 7 partitions",
+        "more rows",
+        "-p 7 --from 0 --until 7",
+        "consumer's log",
+    ):
+        assert words in " ".join(second.split())
     assert len(second.splitlines()) < 26
 
 
@@ -218,7 +212,49 @@ def test_an_assigned_partition_with_records_but_no_offset_is_explained_and_not_j
     assert ["ok", "-", "-", "-"] == [row[12] for row in described.rows]
     assert "the time lag of 1 partition is unknown: no offset has been committed" in described.err
     assert ["-", "-"] == listed.rows[0][7:]
-    assert "the time lag of 1 group is unknown: no offset has been committed" in listed.err
+    assert "the time lag of 1 group (billing) is unknown: no offset has been committed" in listed.err
+
+
+def test_leftover_offsets_are_inactive_and_the_proposed_command_deletes_them(cli, tmp_path):
+    with Broker() as broker, RawClient(address_of(broker.bootstrap_servers)) as raw:
+        for topic in "legacy", "orders":
+            broker.produce(topic, "x", timestamp=int(1000 * (time.time() - 7200)))
+        member = join(raw, "billing", assignment("orders", 1), 600_000)
+        assert 0 == member.commit_all({("legacy", 0): 0, ("orders", 0): 1})
+
+        def shown(command):
+            return type_into_terminal(command, tmp_path, broker.bootstrap_servers, 100)[1]
+
+        listed = shown("kbroker group list --time-lag")
+        described = shown("kbroker group describe billing --time-lag")
+        [proposed] = re.findall(r"^  kbroker (.*)", described, re.MULTILINE)
+        cli(*shlex.split(proposed), "-b", broker.bootstrap_servers)
+
+        assert [] == cli("group", "list", "--behind", "-b", broker.bootstrap_servers).rows
+    assert "1 group is inactive (behind, only in partitions that no member reads): billing" in listed
+    assert "no member reads legacy" in described
+
+
+def test_the_lag_covers_partitions_that_the_group_has_not_noticed(cli):
+    with Broker() as broker, RawClient(address_of(broker.bootstrap_servers)) as raw:
+        at = ("-b", broker.bootstrap_servers)
+        broker.create_topic("orders", 3)
+        for partition in 0, 1:
+            broker.produce("orders", "x", partition=partition)
+        member = join(raw, "billing", assignment("orders", 1), 600_000)
+        assert 0 == member.commit("orders", 1)
+        assert 0 == commit(raw, "manual", {("orders", 0): 1})
+
+        running = cli("group", "describe", "billing", "--time-lag", *at)
+        listed = cli("group", "list", "--time-lag", "-o", "json", *at).json
+        member.leave()
+        stopped = cli("group", "describe", "billing", "--time-lag", *at)
+
+    assert [["0", "1", "1"], ["1", "-", "1"], ["2", "-", "0"]] == [row[1:4] for row in running.rows]
+    assert [(2, None), (0, "ok")] == [(each["unknown_partitions"], each["status"]) for each in listed]
+    assert ["0", "1"] == [row[1] for row in stopped.rows]
+    for told in running, stopped:
+        assert "1 partition is unknown: a partition has records, but no committed offset" in told.err
 
 
 def test_a_timestamp_in_the_future_is_named_as_the_reason_for_an_unknown_time_lag(cli):
@@ -226,10 +262,15 @@ def test_a_timestamp_in_the_future_is_named_as_the_reason_for_an_unknown_time_la
         broker.produce("orders", "x", timestamp=int(1000 * (time.time() + 1800)))
         assert 0 == commit(raw, "billing", {("orders", 0): 0})
 
-        for arguments, subject in ((["list"], "group"), (["describe", "billing"], "partition")):
+        for arguments, subject in (
+            (["list", "--behind"], "group (billing)"),
+            (["describe", "billing"], "partition"),
+        ):
             told = cli("group", *arguments, "--time-lag", "-b", broker.bootstrap_servers)
 
-            assert f"1 {subject} is unknown: the next record's timestamp is in the future" in told.err
+            assert (
+                f"1 {subject} is unknown: the oldest unread record's timestamp is in the future" in told.err
+            )
 
 
 def test_a_watch_in_a_pipe_repeats_its_document(process):
@@ -275,9 +316,12 @@ def test_a_watch_says_caught_up_only_if_no_partition_is_in_doubt(committed, end,
     member = ("member", "client", "host")
     lag = None if None in (committed, end) else 0
     rows = [Progress("t", 0, 3, 3, 0, *member), Progress("t", 1, committed, end, lag, *member)]
+    described = Description(
+        "g", "classic", "Stable", "consumer", members=[Member("member", None, "", "", [])]
+    )
     nothing_read = SimpleNamespace(unread={}, recent=(), empty=(), unreadable=())
 
-    group = judge(SimpleNamespace(members=[member]), rows, nothing_read, None, 0, 0)
+    group = judge(described, rows, nothing_read, None, 0, 0)
 
     assert (seconds, expected) == (catch_up_seconds(group, -1), trend_in_words(group, -1))
 

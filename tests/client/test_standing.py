@@ -18,7 +18,7 @@ from kbroker.client.unread import Budget
 from kbroker.testing import Broker, FaultyBroker
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_groups import commit, join
+from tests.support.raw_groups import Member, assignment, commit, join
 from tests.support.raw_share import ACCEPT, Queue
 from tests.support.waiting import eventually
 
@@ -99,6 +99,30 @@ async def test_a_poison_record_makes_one_partition_behind_and_after_a_minute_stu
 
     member.commit_all({(name, 1): 2})
     assert ["ok"] == await statuses(look, 64)
+
+
+async def test_offsets_in_a_topic_that_no_member_reads_are_never_stuck(broker, raw, name, look):
+    broker.produce(f"{name}-old", "left", timestamp=ago(9000))
+    broker.produce(name, "poison", timestamp=ago(300))
+    member = join(raw, name, assignment(name, 1))
+    member.commit_all({(f"{name}-old", 0): 0, (name, 0): 1})
+    assert ["inactive"] * 3 == await statuses(look, 0, 60, 120)
+
+    member.commit(name, 0)
+    found = await look(122)
+    assert (["behind", "inactive"], [f"{name}-old"]) == (
+        [each.status for each in found.marked],
+        found.leftover_topics,
+    )
+    assert 300_000 <= found.age_ms < 9_000_000
+
+    with RawClient(address_of(broker.bootstrap_servers)) as other:
+        newcomer = Member(other, name)
+        newcomer.send_join(version=3)
+        async with asyncio.timeout(LIMIT_S):
+            while (found := await look(124)).described.group_state == "Stable":
+                await asyncio.sleep(0.01)
+    assert "behind" == found.status  # the time without a member does not count towards "stuck"
 
 
 async def test_a_slow_consumer_is_behind_but_never_stuck(broker, raw, name, look):

@@ -14,7 +14,7 @@ from tests.support import raw_groups
 from tests.support.console import KBROKER, LIMIT_S, PATIENT, Visitor, commit, console, run_command_of
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_groups import join
+from tests.support.raw_groups import assignment, join
 from tests.support.raw_share import REJECT, RELEASE, TAKES_LETTERS, Queue, letters_to
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, subtopology
 from tests.support.transactions import leave_hanging
@@ -50,7 +50,7 @@ def test_a_group_has_caught_up_when_only_markers_and_aborted_records_are_left(
     stand_at(1)
 
     assert f"{topic} Empty 0 caught up" in visitor.get("/groups", q=topic).text
-    assert "Why it is behind" not in visitor.get(f"/groups/{topic}").text
+    assert "Where it is behind" not in visitor.get(f"/groups/{topic}").text
 
 
 @pytest.mark.parametrize("age_seconds, is_behind", [(0, False), (120, True)])
@@ -66,11 +66,11 @@ def test_a_running_group_is_behind_only_if_its_next_record_is_old(
 
         text = visitor.get(f"/groups/{topic}").text
 
-    assert (is_behind, is_behind) == ("Why it is behind" in text, "Skip it" in text)
+    assert (is_behind, is_behind) == ("Where it is behind" in text, "A restart resumes at offset 0" in text)
     assert text.index("Lag 1") < text.index("Committed") < text.index("Measuring")
 
 
-def test_the_overview_lists_the_most_urgent_groups_counts_abandoned_ones_and_reuses_its_check():
+def test_the_overview_lists_the_most_urgent_groups_then_abandoned_ones_and_reuses_its_check():
     with FaultyBroker() as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
         for seconds in (86_400, 600, 300, 120, -30):
             broker.produce("orders", "x", timestamp=int(1000 * (time.time() - seconds)))
@@ -90,35 +90,70 @@ def test_the_overview_lists_the_most_urgent_groups_counts_abandoned_ones_and_reu
     def groups_in(answer):
         return re.findall(r'href="/groups/([^"]*)"', answer.body.decode())
 
-    assert ["blocked", "slow", "crashed"] == groups_in(page)
+    assert ["blocked", "slow", "crashed", "abandoned"] == groups_in(page)
     assert ["blocked", "slow", "abandoned", "crashed"] == groups_in(behind)
     for words in (
         "Overview Healthy",
         "orders-0 at offset 2",
         "Checked 6 groups",
-        " 1 group without members has",
+        "1 group has been inactive for a long time abandoned · It has no members, and the oldest unread record",
     ):
         assert words in page.text
     assert re.search(r"blocked Stable 3 behind \d+ min", behind.text)
     assert b'badge ok">Stable' not in behind.body
 
 
-def test_the_overview_counts_the_groups_that_it_could_not_check():
+def test_the_overview_names_the_groups_that_it_could_not_check_and_says_why():
     with FaultyBroker() as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
         broker.produce("orders", "x", timestamp=1)
         for group, offset in {"refused": 0, "unread": 0, "done": 1}.items():
             assert 0 == join(client, group).commit("orders", offset)
-        join(client, "uncommitted", b"\0\0\0\0\0\1\0\6orders\0\0\0\1\0\0\0\0\xff\xff\xff\xff")
+        join(client, "uncommitted", assignment("orders", 1))
         broker.error("DescribeGroups", "GROUP_AUTHORIZATION_FAILED", group="refused", times=None)
         broker.error("Fetch", "TOPIC_AUTHORIZATION_FAILED", times=None)
         with console(broker.bootstrap_servers) as running:
             visitor = Visitor.with_link(running.link)
             page, listing = visitor.get("/"), visitor.get("/groups")
+            own = visitor.get("/groups/uncommitted")
 
-    assert "2 groups could not be checked. Possible causes" in listing.text
+    uncommitted = "In orders-0, no offset has been committed for an assigned partition"
+    assert f"2 groups could not be checked uncommitted · {uncommitted}" in listing.text
+    assert uncommitted in own.text
     assert 200 == page.status
-    for words in ("Overview Healthy", "Checked 1 group ", "3 groups could not be checked"):
+    for words in (
+        "Overview Healthy",
+        "Checked 1 other group ",
+        "3 groups could not be checked",
+        "refused · Its coordinator rejected the request",
+        f"uncommitted · {uncommitted}",
+        "unread · In orders-0, you are not authorized to read the topic",
+    ):
         assert words in page.text
+
+
+def test_the_overview_names_groups_with_leftover_offsets_after_a_blocked_group():
+    with Broker() as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
+        for topic, seconds in {"legacy": 86_400, "orders": 600}.items():
+            broker.produce(topic, *"abcdefghijklmno", timestamp=int(1000 * (time.time() - seconds)))
+        for group, offset in {f"moved-{number}": 15 for number in range(6)}.items() | {("blocked", 8)}:
+            member = join(client, group, assignment("orders", 1))
+            assert 0 == member.commit_all({("legacy", 0): 0, ("orders", 0): offset})
+        with console(broker.bootstrap_servers) as running:
+            visitor = Visitor.with_link(running.link)
+            overview, moved, blocked = map(visitor.get, ("/", "/groups/moved-0", "/groups/blocked"))
+            nearby = visitor.get(blocked.link("Show nearby records"))
+            form = visitor.get(blocked.link("Reset this partition"))
+
+    assert re.search(
+        r"blocked behind .* 6 groups have been inactive .* No member reads legacy.* and 1 more", overview.text
+    )
+    assert ("Where it is" in moved.text, "group delete-offsets moved-0 --topic legacy" in moved.text) == (
+        False,
+        True,
+    )
+    assert "take its offset from the consumer's log" in blocked.text
+    assert list(range(3, 15)) == sorted(nearby.offsets)
+    assert b'name="to" value=""' in form.body  # the console cannot know which record to skip
 
 
 def test_a_group_is_told_of_offsets_that_were_deleted_before_it_read_them(
@@ -155,7 +190,7 @@ def test_a_reset_commits_the_previewed_offsets_although_more_records_came(visito
     send(b"a", b"b", b"c")
     stand_at(1)
     preview = visitor.get(f"/groups/{topic}/reset", to="end")
-    assert f"{topic}-0 1 3 skips 2 offsets" in preview.text
+    assert f"{topic}-0 1 3 skips offsets 1 to 2" in preview.text
     send(b"later")
 
     done = visitor.submit(f"/groups/{topic}/reset", to="end", previewed=previewed_in(preview), confirmed=1)
@@ -173,7 +208,7 @@ def test_the_command_of_a_preview_does_what_it_shows(visitor, topic, send, stand
 
     run_command_of(preview)
 
-    assert f"{topic}-0 3 1 reads 2 offsets again" in preview.text
+    assert f"{topic}-0 3 1 repeats offsets 1 to 2" in preview.text
     assert f"{topic}-0 1 3 2" in visitor.get(f"/groups/{topic}").text
 
 

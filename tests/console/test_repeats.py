@@ -166,7 +166,7 @@ def test_a_question_that_follows_do_it_again_is_not_held_back(broker, visitor, t
     _, fields = again_in(visitor.follow(visitor.post(path, **form, confirmed=1)))
 
     question = visitor.post(path, **fields)
-    assert f"{topic}-0 1 2 skips 1 offset" in question.text
+    assert f"{topic}-0 1 2 skips offset 1" in question.text
 
     assert (
         f"{topic}-0 2 3 1" in visitor.follow(visitor.post(path, **hidden_fields(question), confirmed=1)).text

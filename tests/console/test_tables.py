@@ -126,7 +126,7 @@ def test_a_group_without_members_says_so_once_and_shows_its_partitions_first(cle
     text = clerk.get("/groups/billing").text
 
     assert 1 == text.count("has no members")
-    assert text.index("Committed") < text.index("Next record")
+    assert text.index("Committed") < text.index("A restart resumes at")
 
 
 def test_emptying_asks_first_and_keeps_the_topic_and_its_offsets(broker, visitor, topic, send):

@@ -45,6 +45,12 @@ def subscription(*topics: str) -> bytes:
     return b"\0\0" + len(topics).to_bytes(4) + names + b"\xff\xff\xff\xff"
 
 
+def assignment(topic: str, count: int) -> bytes:
+    """Return version 0 of a classic consumer's assignment, with the first `count` partitions of a topic."""
+    name, partitions = topic.encode(), b"".join(number.to_bytes(4) for number in range(count))
+    return b"\0\0\0\0\0\1" + len(name).to_bytes(2) + name + count.to_bytes(4) + partitions + b"\xff" * 4
+
+
 TOPICS, OTHERS, NO_TOPICS = subscription("topics"), subscription("others"), subscription()
 LONG_MS = 60_000  # no session and no rebalance of a test ends by itself
 

@@ -29,6 +29,7 @@ from kbroker.client.resending import receipts
 from kbroker.client.resending.trust import Targets
 from kbroker.client.retries import Retries, retries_of
 from kbroker.client.standing import EXPLAINED_MAX, GroupStanding, Standing, urgency
+from kbroker.console.attention import Named
 from kbroker.console.page import Missing, Page
 from kbroker.console.pages.selection import decoder_of
 from kbroker.console.tables import Keys, Order
@@ -128,6 +129,11 @@ async def list_all(page: Page) -> Response:
         chosen = [row for row in chosen if row.standing and row.standing.is_marked]
     rows = page.rows(order.sorted(chosen))
     shown = rows.items if asked else await _asked(page, rows.items, LAGS_SECONDS)
+    unchecked = {
+        row.listed.group_id: row.standing
+        for row in asked or shown
+        if row.standing and row.standing.is_unchecked
+    }
     return page.render(
         "groups.html",
         rows=rows,
@@ -135,7 +141,7 @@ async def list_all(page: Page) -> Response:
         order=order,
         silent=silent,
         unknown=_count_unknown(asked),
-        unchecked=sum(row.standing.is_unchecked for row in asked or shown if row.standing),
+        unchecked=Named.of(list(unchecked), unchecked),
     )
 
 
@@ -177,7 +183,11 @@ async def show(page: Page) -> Response:
     trend = page.observed.lag_trend_of(page.name)
     trend.add(time.monotonic(), total.lag)
 
+    leftovers = total.leftover_topics
+
     def is_explained(each: Standing) -> bool:
+        if each.place[0] in leftovers:
+            return False
         has_lost_records = bool(each.unread and each.unread.deleted)
         return each.is_marked or has_lost_records or bool(each.lag and not described.members)
 
@@ -199,6 +209,7 @@ async def show(page: Page) -> Response:
         behind=behind[:EXPLAINED_MAX],
         behind_count=len(behind),
         held=held,
+        leftovers=leftovers[:EXPLAINED_MAX],
         retries=sorted(retries, key=lambda each: each.next_due_ms),
         expired_locks=sorted(expired_locks, key=lambda each: each.last_ago_ms),
         discards=await _discards(page) if described.kind == SHARE else None,
