@@ -8,6 +8,7 @@ from math import ceil, inf
 
 from kbroker.admin.http import Parts
 from kbroker.cooperative import Work
+from kbroker.groups.committed_offsets import SUBSCRIBING
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import SeriesTable, label_value, render, render_labelled
 from kbroker.server.services import Services
@@ -33,6 +34,7 @@ class GroupMetrics:
         rows_max = services.settings.kbroker_metrics_series_max
         self._groups = SeriesTable((m.GROUP_MEMBERS, m.GROUP_REBALANCING), rows_max)
         self._offsets = SeriesTable((m.GROUP_OFFSET,), rows_max)
+        self._subscribed = SeriesTable((m.GROUP_SUBSCRIBED,), rows_max)
         self._lags = SeriesTable((m.GROUP_LAG,), rows_max)
         self._retries = SeriesTable((m.RETRIES_WAITING, m.RETRIES_NEXT_DUE), rows_max)
         self._expired_locks = SeriesTable((m.EXPIRED_LOCKS,), rows_max)
@@ -65,6 +67,7 @@ class GroupMetrics:
         yield from self._retries.render()
         yield from self._expired_locks.render()
         yield from self._groups.render()
+        yield from self._subscribed.render()
         yield from self._offsets.render()
         yield from self._lags.render()
 
@@ -78,14 +81,20 @@ class GroupMetrics:
                 label = label_value(group.group_id)
                 self._groups.add((label,), group.members, int(group.state in REBALANCING))
                 if not self._offsets.truncated:
-                    yield from self._read_offsets(group.group_id, label)
+                    has_consumers = group.members and group.protocol_type in SUBSCRIBING
+                    subscribed = group.subscribed() if has_consumers else None
+                    yield from self._read_offsets(group.group_id, label, subscribed)
             yield GROUP_WEIGHT
 
-    def _read_offsets(self, group_id: str, label: str) -> Work[None]:
+    def _read_offsets(self, group_id: str, label: str, subscribed: frozenset[str] | None) -> Work[None]:
+        topics: set[str] = set()
         for topic, index, offset in self._coordinator.committed_offsets(group_id):
             if offset >= 0:  # clients commit -1 to mean "no offset"
                 labels = (label, label_value(topic), index)
                 self._offsets.add(labels, offset)
+                if subscribed is not None and topic not in topics:
+                    topics.add(topic)
+                    self._subscribed.add(labels[:2], int(topic in subscribed))
                 if (end := self._high_watermark(topic, index)) is not None:
                     self._lags.add(labels, max(0, end - offset))
             yield OFFSET_WEIGHT

@@ -386,6 +386,11 @@ GROUP_REBALANCING = _groups.add(
     Gauge, "kbroker_group_rebalancing", "group",
     help="1 while the group is in a rebalance, otherwise 0.",
 )
+GROUP_SUBSCRIBED = _groups.add(
+    Gauge, "kbroker_group_subscribed", "group", "topic",
+    help="1 if a member subscribes to the topic, or 0 if the group only has offsets in it. Reported for consumer "
+    "and streams groups that have members.",
+)
 GROUP_OFFSET = _groups.add(
     Gauge, "kbroker_group_committed_offset", "group", "topic", "partition",
     help="The group's last committed offset. For a share group, this is the start offset.",

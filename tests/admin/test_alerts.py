@@ -304,7 +304,7 @@ def test_a_group_with_lag_is_stalled_until_it_commits_and_its_name_stays_text(wa
     _, client, prometheus = watched()
     group = 'grün"} 1\n{{ $value }}\\'
     produce(client, "orders")
-    joined = raw_groups.join(client, group)
+    joined = raw_groups.join(client, group, topics=raw_groups.subscription("orders"))
     raw_groups.commit(client, group, {("orders", 0): 0}, joined)
 
     assert r'Group "grün\"} 1\n{{ $value }}\\" is stalled' in prometheus.fired("KbrokerConsumerStalled")
@@ -330,6 +330,27 @@ def test_a_group_that_has_lost_its_member_is_gone_once_its_lag_grows(watched):
     assert [] == prometheus.query('ALERTS{group="abandoned"}')
 
 
+def test_a_topic_that_the_members_no_longer_read_is_not_stalled_but_gone_once_its_lag_grows(watched):
+    _, client, prometheus = watched()
+    produce(client, "orders")
+    joined = raw_groups.join(client, "moved", topics=raw_groups.subscription("orders"))
+    raw_groups.commit(client, "moved", {("orders", 0): 0}, joined)
+    prometheus.wait_for('kbroker_group_subscribed{group="moved",topic="orders"} == 1')
+    assert not prometheus.is_quiet("KbrokerConsumerStalled")
+
+    joined.join(metadata=raw_groups.OTHERS)
+    joined.sync({joined.member_id: b""})
+
+    prometheus.wait_for('kbroker_group_subscribed{group="moved",topic="orders"} == 0')
+    assert prometheus.is_quiet("KbrokerConsumerStalled")
+    produce(client, "orders")
+    [gone] = [rule["expr"] for rule in RULES if rule["alert"] == "KbrokerConsumerGone"]
+    assert prometheus.wait_for(f'({gone}) and on (group) kbroker_group_members{{group="moved"}}')
+    # The alert has no instance, so it must end before another test of the same Prometheus looks for it.
+    raw_groups.commit(client, "moved", {("orders", 0): 2}, joined)
+    eventually(lambda: prometheus.is_quiet("KbrokerConsumerGone"))
+
+
 def test_dead_letters_wait_until_their_topic_exists_and_then_name_their_group(watched):
     broker, _, prometheus = watched()
     with Queue(Endpoint(broker.bootstrap_servers), "jobs", **letters_to("dlq.jobs")) as queue:
@@ -353,7 +374,7 @@ def test_a_group_is_stalled_in_a_partition_of_another_broker_than_its_coordinato
     node = servers.index(coordinator_of(Endpoint(servers[0]), "billing").servers)
     clients[node - 1].create_led_here("elsewhere", 1, 1)
     produce(clients[node - 1], "elsewhere")
-    joined = raw_groups.join(clients[node], "billing")
+    joined = raw_groups.join(clients[node], "billing", topics=raw_groups.subscription("elsewhere"))
     raw_groups.commit(clients[node], "billing", {("elsewhere", 0): 0}, joined)
 
     assert "1 partitions of elsewhere" in targets[node].fired("KbrokerConsumerStalled")

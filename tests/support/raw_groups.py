@@ -238,13 +238,20 @@ class Group:
             assert (0, member.member_id.encode()) == member.synced()
 
 
-def join(raw: RawClient, group: str, assignment: bytes = b"", session_ms: int = LONG_MS) -> Member:
+def join(
+    raw: RawClient,
+    group: str,
+    assignment: bytes = b"",
+    session_ms: int = LONG_MS,
+    *,
+    topics: bytes = NO_TOPICS,
+) -> Member:
     """Return the only member of a new Stable group."""
     find(raw, group)
     member = Member(raw, group)
 
     def ask() -> int:
-        member.send_join(metadata=NO_TOPICS, session_timeout_ms=session_ms)
+        member.send_join(metadata=topics, session_timeout_ms=session_ms)
         return member.joined().error_code
 
     assert MEMBER_ID_REQUIRED == (code := until_coordinated(ask)), code
