@@ -22,7 +22,7 @@ from kbroker.provisioning import applying, provisioner, subjects
 from kbroker.testing import Broker, Cluster, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.failed_jobs import FailedJobs
-from tests.support.failing_requests import How, each_failure, in_each_way
+from tests.support.failing_requests import How, each_failure
 from tests.support.peers import free_ports
 from tests.support.raw_share import REJECT
 from tests.support.waiting import LIMIT_S, eventually
@@ -389,7 +389,9 @@ schemas: [{subject: shop.new, schema: '"int"', compatibility: full}]
 """
 
 
-@in_each_way
+@pytest.mark.parametrize(
+    "how", [How.REJECTED, How.CUT_OFF, pytest.param(How.UNANSWERED, marks=pytest.mark.long)]
+)
 def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_next_run(
     applied, broker, shop, monkeypatch, how
 ):
@@ -504,6 +506,58 @@ def test_an_empty_topic_that_gets_records_during_the_other_changes_stays(applied
 
     done = applied("prefixes: [shop.]\ntopics: [{name: shop.new}]", *ALL_FLAGS, code=1)
     assert ("shop.old may have records" in done.err, True) == (True, f"{shop}old" in broker.topics())
+
+
+@pytest.mark.parametrize("name", ["old", "unplanned"])
+def test_a_topic_that_is_created_during_the_other_changes_is_not_deleted(
+    applied, broker, shop, monkeypatch, name
+):
+    async def creating(cluster, step, *rest, apply=applying.apply):
+        if not step.deletes:
+            if name == "old":
+                broker.delete_topic(f"{shop}old")
+            broker.create_topic(f"{shop}{name}")
+        return await apply(cluster, step, *rest)
+
+    applied("topics: [{name: shop.old}]")
+    monkeypatch.setattr(applying, "apply", creating)
+
+    done = applied("prefixes: [shop.]\ntopics: [{name: shop.new}]", *ALL_FLAGS, code=1)
+
+    assert f"another change is needed to match the file: delete topic shop.{name}" in done.err
+    assert {f"{shop}new", f"{shop}{name}"} == {each for each in broker.topics() if each.startswith(shop)}
+
+
+def test_a_topic_that_is_recreated_just_before_its_deletion_stays(applied, broker, shop, monkeypatch):
+    async def recreating(*arguments, apply=applying.apply):
+        broker.delete_topic(f"{shop}old")
+        broker.produce(f"{shop}old", "a")
+        return await apply(*arguments)
+
+    applied("topics: [{name: shop.old}]")
+    monkeypatch.setattr(applying, "apply", recreating)
+
+    applied(NO_TOPICS, *ALL_FLAGS, code=1)
+
+    assert [b"a"] == [each.value for each in broker.records(f"{shop}old")]
+
+
+def test_a_preview_deletes_nothing_and_a_deletion_without_effect_is_a_failure(
+    applied, broker, shop, monkeypatch
+):
+    async def skipping_the_last(cluster, step, changes, *rest, apply=applying.apply):
+        return await apply(cluster, step, changes[:-1], *rest)
+
+    applied("topics: [{name: shop.a}, {name: shop.b}]")
+    broker.produce(f"{shop}b", "a")
+    for preview, code in ("--dry-run", 0), ("--check", 1):
+        assert "shop.b: about 1 record" in applied(NO_TOPICS, *ALL_FLAGS, preview, code=code).err
+    monkeypatch.setattr(applying, "apply", skipping_the_last)
+    monkeypatch.setattr(provisioner, "SETTLE_SECONDS", 0)
+
+    assert (
+        "accepted `delete topic shop.b`, but does not show it" in applied(NO_TOPICS, *ALL_FLAGS, code=1).err
+    )
 
 
 def test_only_the_changes_of_retention_that_lose_records_name_the_flag(applied, broker, shop):

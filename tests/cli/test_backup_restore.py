@@ -13,14 +13,15 @@ from msgspec.structs import replace
 from kbroker.bucket import layout
 from kbroker.bucket.store import BucketRefused
 from kbroker.cli import buckets
-from kbroker.cli.restore import target
+from kbroker.cli.restore import copying, origin, target
+from kbroker.client.topic_writer import TopicWriter
 from kbroker.cluster import commands as c
 from kbroker.cluster import restored_state
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import Settings
 from kbroker.config.topic_state import RESTORE_SOURCE
 from kbroker.coordination.shards import spread
-from kbroker.errors import ErrorCode
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Offset
 from kbroker.groups.records import OffsetKeys, offset_value
 from kbroker.model import TopicPartition, uuid_text
@@ -42,6 +43,7 @@ from tests.support.inside import Broker
 from tests.support.memory_bucket import MemoryBucket
 from tests.support.points import FIRST_MS, NEVER_DELETED, HandMade, batch_at, in_transaction, marker_at
 from tests.support.raw_client import RawClient, address_of, error_codes, fetch_request, produce_request
+from tests.support.raw_groups import join
 from tests.support.states import TOPIC_ID
 from tests.support.waiting import eventually
 
@@ -578,6 +580,114 @@ def test_no_failed_request_lets_a_restore_replace_a_topic_with_a_record(broker, 
 
 
 AWAY = "it has no leader"
+
+
+def test_a_partial_restore_warns_commits_no_open_transaction_and_caps_the_offsets(broker, backup, restore):
+    backup.point(
+        backup.entry(in_transaction(0, 4)),
+        backup.entry(batch_at(0) + in_transaction(1, 4), partition=1, lack=AWAY),
+        coordinator_entry(backup, TRANSACTIONS_TOPIC, 9, transaction(4, Status.PREPARE_COMMIT, 0, 1)),
+        coordinator_entry(backup, GROUPS_TOPIC, 8, commit("g", 50, partition=1)),
+        flaw="t-1 lacks records",
+    )
+
+    done = restore("--allow-partial", "--offsets")
+
+    assert "partial, so transactions may be incomplete: t-1 lacks records" in done.err
+    assert ("without the offsets below" in done.out, ["1", "2-", "-"]) == (True, done.rows[-1])
+    assert [[0], [0]] == [offsets(broker, each, isolation="read_committed") for each in range(2)]
+    assert {("t", 1): 2} == broker.committed_offsets("g")
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_a_restore_names_the_point_before_the_loss_of_an_only_replica(
+    backup, restore, monkeypatch, is_accepted
+):
+    def with_loss(point, state_of=origin.points.state_of):
+        lost = c.LostPartition(TOPIC_ID, 1, 0, URL, 7, True, 0, is_accepted)
+        return replace(state_of(point), lost_partitions=[lost])
+
+    backup.point(backup.entry(batch_at(0)))
+    monkeypatch.setattr(origin.points, "state_of", with_loss)
+
+    assert is_accepted != bool(re.search("missing earlier records of t-1.*--point 7", restore().err))
+
+
+def test_a_group_with_members_keeps_the_topic_closed_until_it_has_its_offsets(
+    broker, backup, restore, client
+):
+    commits = coordinator_entry(backup, GROUPS_TOPIC, 8, commit("g", 1), commit("h", 2))
+    backup.point(backup.entry(batch_at(0, 3)), commits)
+    member = join(client, "h")
+
+    said = restore("--offsets", code=1).err
+
+    assert "cannot finish while group h has a member" in said
+    assert ("omit --offsets" in said, RESTORE_SOURCE in overrides(broker)) == (True, True)
+    member.leave()
+    restore("--offsets")
+    assert [{("t", 0): 1}, {("t", 0): 2}] == [broker.committed_offsets(each) for each in "gh"]
+
+
+def test_a_topic_that_another_restore_creates_meanwhile_is_left_alone(broker, backup, restore, monkeypatch):
+    async def create_first(*arguments, chosen=origin.chosen):
+        broker.create_topic("t", config={RESTORE_SOURCE: "1/other"})
+        return await chosen(*arguments)
+
+    backup.point(backup.entry(batch_at(0)))
+    monkeypatch.setattr(origin, "chosen", create_first)
+
+    assert "another restore is already writing to t" in restore(code=1).err
+    assert {RESTORE_SOURCE: "1/other"} == overrides(broker)
+
+
+def test_a_topic_that_is_replaced_during_the_last_step_is_neither_opened_nor_reported_as_restored(
+    broker, backup, restore, monkeypatch
+):
+    async def replace_topic(*_):
+        broker.delete_topic("t")
+        broker.create_topic("t", config={RESTORE_SOURCE: "1/other"})
+
+    backup.point(backup.entry(batch_at(0)))
+    monkeypatch.setattr(target, "raise_epochs", replace_topic)
+
+    assert "t was deleted in the meantime" in restore(code=1).err
+    assert {RESTORE_SOURCE: "1/other"} == overrides(broker)
+
+
+@pytest.mark.parametrize("partitions", [2, 3], ids=["a shorter partition", "a missing partition"])
+def test_an_earlier_restore_with_fewer_records_is_not_taken_for_this_one(broker, backup, restore, partitions):
+    first, second = backup.entry(batch_at(0)), backup.entry(batch_at(0), partition=1)
+    backup.point(first, second)
+    restore()
+    later = backup.entry(batch_at(0), batch_at(1), partition=partitions - 1)
+    entries = [first, later] if partitions == 2 else [first, second, later]
+    id = backup.create("t", 2, partitions)
+    backup.point(*(replace(each, topic_id=id) for each in entries))
+
+    assert "has been written to" in restore("--point", "2", code=1).err
+
+
+def test_all_partitions_are_restored_beyond_the_limit_of_requests_and_after_a_wait_for_disk_space(
+    broker, backup, restore, monkeypatch
+):
+    async def refuse_once(writer, cluster, partition, send=TopicWriter.send, **fields):
+        if fields.get("records") and partition not in refused:
+            refused.add(partition)
+            raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "the disk is full")
+        return await send(writer, cluster, partition, **fields)
+
+    refused, id = set(), backup.create("t", 2, 5)
+    pieces = batch_at(0), in_transaction(1, 1)
+    backup.point(*(backup.entry(*pieces, topic_id=id, partition=at) for at in range(5)))
+    monkeypatch.setattr(copying, "SENDING_REQUESTS_MAX", 2)
+    monkeypatch.setattr(TopicWriter, "send", refuse_once)
+
+    assert "waiting: the disk is full" in restore().err
+
+    for at in range(5):
+        broker.produce("t", "3", partition=at)
+    assert [[0, 3]] * 5 == [offsets(broker, at, isolation="read_committed") for at in range(5)]
 
 
 def test_another_topics_offline_partition_does_not_age_a_restore(broker, backup, restore):

@@ -9,6 +9,7 @@ import time
 import pytest
 from confluent_kafka import Producer
 
+from kbroker.client import browsing, maintenance
 from kbroker.client.connection import Connection
 from kbroker.client.errors import Disconnected
 from kbroker.client.resending import receipts, run
@@ -20,6 +21,7 @@ from tests.support.acls import AUTHORIZER, PASSWORD, allow, set_acls
 from tests.support.console import commit
 from tests.support.failed_jobs import FailedJobs
 from tests.support.failing_requests import How, each_failure
+from tests.support.mirrors import transactional
 from tests.support.odd_batches import store_with_binary_header_name, stored_bytes
 from tests.support.peers import free_ports
 from tests.support.raw_share import configure
@@ -123,6 +125,47 @@ def test_letters_are_chosen_by_time_cause_or_record(queue, cli, resend):
     assert [b"old", b"exhausted", b"second"] == queue.values()[5:]
     assert {"original": 2, "sent-before": 2} == resend(queue, "--from", "30m")
     assert "has no dead letter from" in cli("group", "resend", queue.name, "--record", "jobs:0:9", code=1).err
+
+
+def test_letters_in_every_partition_count_from_the_first_millisecond_to_before_the_last(queue, cli, resend):
+    cli("topic", "alter", queue.letters, "--partitions", 3, "--yes")
+    queue.fail(b"recent")
+    second = int(time.time()) - 3000
+    queue.send(b"before", b"first", b"last", b"after", timestamp=1000 * second - 1000)
+    for offset, (value, ms) in enumerate(
+        {b"before": -1, b"first": 0, b"last": 999, b"after": 1000}.items(), 1
+    ):
+        queue.forge(offset, value, timestamp=1000 * second + ms, partition=offset % 3)
+
+    assert {"original": 2} == resend(queue, "--from", f"@{second}", "--until", f"@{second + 1}", "--execute")
+    assert [b"first", b"last"] == queue.values()[5:]
+    assert {"original": 3, "sent-before": 2} == resend(queue, "--execute")
+
+
+def test_a_letter_in_an_aborted_transaction_is_not_followed(broker, queue, resend):
+    queue.fail(b"a")
+    queue.send(b"done")
+    [letter] = broker.records(queue.letters)
+    producer = transactional(broker, queue.name)
+    producer.begin_transaction()
+    producer.produce(queue.letters, b"done", headers=dict(letter.headers) | {names.OFFSET: "1"})
+    producer.flush(LIMIT_S)
+    producer.abort_transaction(LIMIT_S)
+
+    assert {"original": 1} == resend(queue)
+
+
+def test_a_run_fails_if_a_letter_is_deleted_before_its_copy_is_read(broker, queue, cli, monkeypatch):
+    async def read_and_delete(self, read_letters=run.Run._read_letters):
+        await read_letters(self)
+        await maintenance.delete_records(self._cluster, queue.letters, {0: 1})
+
+    queue.fail(b"a", b"b")
+    cli("topic", "delete-records", queue.name, "--before", 2)
+    monkeypatch.setattr(run.Run, "_read_letters", read_and_delete)
+
+    assert "dead letters were deleted" in cli("group", "resend", queue.name, "--execute", code=1).err
+    assert [] == queue.values()
 
 
 def test_the_copy_takes_the_place_of_a_deleted_original_with_a_notice(queue, cli, resend):
@@ -368,6 +411,25 @@ def test_a_failed_run_aborts_its_transaction_and_its_jobs_can_fail_and_be_sent_a
     assert {"original": 1, "sent-before": 1} == resend(queue, "--execute")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("how", [How.REJECTED, How.UNANSWERED])
+def test_no_failed_request_makes_a_run_repeat_the_jobs_of_an_interrupted_one(
+    broker, cli, resend, fail_run, how
+):
+    for failure in each_failure(how):
+        with FailedJobs(broker, f"resend-{next(_numbers)}") as queue:
+            queue.fail(b"a", b"b")
+            fail_run(queue, 5)
+            with failure:
+                done = cli("group", "resend", queue.name, "--execute", code=None)
+
+            assert [[queue.name, "sent-before", "2", "-"]] == done.rows or (done.code and failure.request)
+            assert {"sent-before": 2} == resend(queue, "--execute")
+            assert [b"a", b"b"] * 2 == queue.values("read_uncommitted")
+        for topic in queue.name, queue.letters, receipts.topic_of(queue.name):
+            broker.delete_topic(topic)
+
+
 @pytest.mark.parametrize(
     ("level", "code", "outcomes"),
     [("read_uncommitted", 1, {"in-doubt": 2}), ("read_committed", 0, {"copy": 2})],
@@ -480,6 +542,37 @@ def test_receipts_are_deleted_once_they_are_old_and_their_letters_are_gone(
     assert {"sent-before": 1} == resend(queue, "--execute") == resend(queue, "--execute")
     [key] = tombstones()
     assert b'"offset":0,' in key
+
+
+def test_no_job_is_sent_while_a_receipt_is_unreadable(queue, cli, resend, monkeypatch):
+    async def with_damaged_receipts(browser, *arguments, whole=browsing.Browser.whole):
+        async for entry in whole(browser, *arguments):
+            is_receipt = b'"digest"' in (entry.record.key or b"")
+            yield entry._replace(note="its CRC is wrong") if is_receipt else entry
+
+    queue.fail(b"a")
+    resend(queue, "--execute")
+    monkeypatch.setattr(browsing.Browser, "whole", with_damaged_receipts)
+
+    assert (
+        "cannot determine which jobs were sent" in cli("group", "resend", queue.name, "--execute", code=1).err
+    )
+    assert [b"a", b"a"] == queue.values()
+
+
+def test_a_run_fails_if_its_receipts_are_gone_at_its_end(broker, queue, cli, monkeypatch):
+    async def send_and_delete(self, jobs, send_round=run.Run._send_round):
+        sent = await send_round(self, jobs)
+        broker.delete_topic(receipts.topic_of(queue.name))
+        broker.create_topic(receipts.topic_of(queue.name))
+        return sent
+
+    queue.fail(b"a", b"b")
+    monkeypatch.setattr(run.Run, "_send_round", send_and_delete)
+
+    said = cli("group", "resend", queue.name, "--execute", code=1).err
+
+    assert ("is missing 2 receipts" in said, "sent 2 jobs before stopping" in said) == (True, True)
 
 
 def test_a_topic_of_receipts_with_retention_is_refused_until_it_is_compacted(broker, queue, cli, resend):

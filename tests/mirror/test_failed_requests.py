@@ -83,20 +83,24 @@ def test_a_cut_over_opens_no_topic_before_all_records_and_offsets_are_copied(old
             assert ([*TOPICS], *complete) == (opened(new), records(new), new.committed_offsets("g"))
 
 
-def test_a_cut_over_fails_if_its_last_comparison_fails_or_finds_a_late_write(old):
+@pytest.mark.parametrize("how", [How.REJECTED, How.UNANSWERED], ids=lambda how: how.name.lower())
+def test_a_cut_over_fails_if_its_last_comparison_fails_or_finds_a_late_write(old, how):
     def write_while_closing(request):
         if isinstance(request, IncrementalAlterConfigsRequest) and not late:
             values = [each.value for each in request.resources[0].configs if each.name == MIRROR_SOURCE]
             if any(TopicState.CLOSING.value in each for each in values):
                 late.extend(old.produce("u", "late", partition=1))
+                failure.is_counting = True
 
+    run(old, "group", "delete", "g")  # a group that cannot be compared would fail the cut-over too
     said = []
-    for failure in each_failure(How.REJECTED):
-        late, failure.before = [], write_while_closing
+    for failure in each_failure(how):
+        late, failure.before, failure.is_counting = [], write_while_closing, False
         with target_of(old) as (_, mirror), failure:
             said.append(mirror("promote", code=1).stderr)
 
-    assert any("could not be compared again, so repeat the command" in each for each in said)
+    words = "could not be compared again" if how is How.REJECTED else "a partition has no responding leader"
+    assert any(words in each for each in said)
     assert "the source has grown by 1 offset" in said[-1]
 
 

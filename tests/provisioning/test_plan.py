@@ -3,11 +3,13 @@
 import pytest
 
 from kbroker.config.topics import RETENTION_SUSPENDED
+from kbroker.provisioning import pruning
 from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Step
 from kbroker.provisioning.definitions import (
     SECTIONS,
     Definitions,
     Group,
+    Import,
     Quota,
     Subject,
     Topic,
@@ -66,6 +68,30 @@ def test_without_the_flag_claimed_entries_stay_as_differences():
 def test_other_names_and_sections_that_the_file_lacks_are_not_pruned():
     for plan in (planned(entries("shopping")), planned(entries("shop.old"), sections=())):
         assert ([], []) == (plan.changes, plan.remaining)
+
+
+@pytest.mark.parametrize("name", ["my-shop.old", "shop", "Shop.old"])
+def test_a_name_that_only_resembles_a_prefix_is_not_pruned(name):
+    assert [] == planned(entries(name)).changes
+
+
+@pytest.mark.parametrize(
+    "suffix", ["changelog", "repartition", "subscription-registration-topic", "subscription-response-topic"]
+)
+def test_no_internal_topic_of_kafka_streams_is_pruned(suffix):
+    assert [] == planned(Definitions([Topic(f"shop.app-x-{suffix}", 1, 1)])).changes
+
+
+def test_no_subject_that_a_listed_schema_refers_to_is_pruned():
+    references = Import("A", "shop.a"), Import("B", "shop.b")
+    present = Definitions(schemas=[Subject(f"shop.{name}") for name in "abc"])
+    wanted = Definitions(
+        schemas=[Subject("shop.x"), Subject("shop.y", references=references)],
+        prefixes=("other.", "shop."),
+        sections=frozenset(SECTIONS),
+    )
+
+    assert ["shop.c"] == [each.name for each in pruning.deletions(wanted, State(present), ())]
 
 
 def test_entries_that_concern_everybody_are_never_pruned():

@@ -74,6 +74,8 @@ class Failure:
         self.number, self.request = number, ""
         # Called with each request to a broker that is about to be sent, so that a test can interfere at any stage.
         self.before: Callable[[wire.Message], object] = lambda request: None
+        # A test sets this to False, and to True in `before`, to skip the stages before a certain request.
+        self.is_counting = True
         self._how, self._bucket, self._only_changes = how, bucket, only_changes
         self._numbers = itertools.count(1)
         self._patches = ExitStack()
@@ -99,7 +101,8 @@ class Failure:
         """Count a request, and tell whether it fails. Requests that only find a broker are not counted."""
         if self.request:
             return self._how is How.CUT_OFF
-        if is_routing or (self._only_changes and not is_change) or next(self._numbers) != self.number:
+        is_skipped = is_routing or not self.is_counting or (self._only_changes and not is_change)
+        if is_skipped or next(self._numbers) != self.number:
             return False
         self.request = name
         return True

@@ -1,0 +1,113 @@
+"""A cut-over notices each kind of change at the source up to its last moment, in any topic, partition or group."""
+
+import asyncio
+
+import pytest
+
+from kbroker.cli import common, questions
+from kbroker.mirror import following, marks, promotion, side
+from tests.support.mirrors import begin, commit, run, states, transactional, values
+
+pytestmark = pytest.mark.slow
+
+TOPICS = "t", "u", "v"
+
+
+@pytest.fixture
+def old(old):
+    for topic in TOPICS:
+        old.produce(old.create_topic(topic, 3), "a", "b", partition=2)
+    for group in "fgh":
+        commit(old, group, 0, topic="v")
+    return old
+
+
+def move_last_group(old):
+    run(old, "group", "reset-offsets", "h", "--topic", "v", "--to", "end", "--execute")
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        (lambda old: old.produce("v", "c", partition=2), "the topic v is still being written to"),
+        (move_last_group, "the group h is still committing offsets"),
+        (lambda old: run(old, "topic", "alter", "v", "--partitions", 4), "the topic v has changed"),
+        (lambda old: old.produce("w", "a"), "the topic w has changed"),
+    ],
+    ids=["record", "commit", "partition", "topic"],
+)
+def test_a_change_while_the_source_must_be_idle_opens_nothing(old, mirror, monkeypatch, change, words):
+    async def change_meanwhile(self, seconds):
+        await asyncio.to_thread(change, old)
+
+    mirror("follow", "--once")
+    monkeypatch.setattr(following.Mirror, "sleep", change_meanwhile)
+
+    assert words in mirror("promote", code=1).stderr
+    assert ["following"] * 3 == [states(mirror)[each] for each in TOPICS]
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [(lambda old: old.produce("v", "c", partition=2), "the topic v"), (move_last_group, "the group h")],
+    ids=["record", "commit"],
+)
+@pytest.mark.parametrize(
+    ("step", "heading"),
+    [("_catch_up", "no topics were promoted"), ("_open", "may no longer match the source")],
+)
+def test_a_change_after_the_idle_period_fails_the_cut_over(
+    old, mirror, monkeypatch, change, words, step, heading
+):
+    async def change_afterwards(*arguments, original=getattr(promotion, step)):  # noqa: B008
+        result = await original(*arguments)
+        await asyncio.to_thread(change, old)
+        return result
+
+    monkeypatch.setattr(promotion, step, change_afterwards)
+
+    said = mirror("promote", code=1).stderr
+
+    assert words in said.partition(heading)[2]
+    assert {"promoted" if step == "_open" else "following"} == set(states(mirror).values())
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_topics_partitions_and_groups_in_several_requests_are_all_promoted(
+    old, new, mirror, monkeypatch, is_forced
+):
+    for module, limit in (
+        (promotion, "PARTITIONS_AT_ONCE"),
+        (marks, "TOPICS_PER_REQUEST"),
+        (side, "TOPICS_PER_REQUEST"),
+        (side, "AT_ONCE"),
+    ):
+        monkeypatch.setattr(module, limit, 2)
+    if is_forced:
+        begin(producer := transactional(old, "slow"), *((each, "open", None, 2) for each in TOPICS))  # noqa: F841
+        mirror("follow", "--once")
+
+    done = run(new, "mirror", "promote", "--force") if is_forced else mirror("promote")
+
+    assert done.stdout.startswith("open for writing: t, u, v\n")
+    for topic in TOPICS:
+        new.produce(topic, "new", partition=2)
+        assert ["a", "b", "new"] == values(new, topic)
+        assert is_forced == (f"\t{topic}\t2\t2" in done.stdout)
+    assert [{("v", 0): 0}] * 3 == [new.committed_offsets(each) for each in "fgh"]
+    old.produce("v", "late", partition=0)
+    assert "grown by 1 offset" in mirror.status()["v"]["reason"]
+
+
+def test_a_forced_promotion_asks_with_its_cost_and_opens_nothing_after_a_no(old, new, mirror, monkeypatch):
+    begin(producer := transactional(old, "slow"), ("v", "open", None, 2))  # noqa: F841 -- keeps it open
+    mirror("follow", "--once")
+    asked = []
+    monkeypatch.setattr(questions, "find_caller", lambda: questions.Caller.TYPED)
+    monkeypatch.setattr(common, "agrees", asked.append)
+
+    done = run(new, "mirror", "promote", "--force", code=1)
+
+    assert "permanently open t, u, v for writing" in asked[0]
+    assert "These open transactions will be aborted" in done.stdout
+    assert {"following"} == set(states(mirror).values())
