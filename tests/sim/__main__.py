@@ -15,10 +15,11 @@ from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
 from tests.sim.faults.kinds import ALL, BUCKET, GROUPS, KINDS, NEED_FSYNC, STAYING, kinds_named
-from tests.sim.runs import backup, histories, idle, mistakes, overload, retention, tiering
+from tests.sim.runs import backup, histories, idle, mistakes, overload, resets, retention, tiering
 from tests.sim.runs.run import (
     FAULT_SECONDS,
     IDLE_SHARE,
+    RESETS_SHARE,
     STAYING_SHARE,
     UNSYNCED_SHARE,
     UNSYNCED_WORK,
@@ -47,6 +48,7 @@ def main() -> int:
         with_backup=given.backup,
         unsynced_share=given.unsynced,
         idle_share=given.idle,
+        resets_share=given.resets,
     )
     if given.histories:
         run, kinds = histories.run_seed, ()
@@ -78,6 +80,7 @@ def main() -> int:
     )
     if kinds == ALL:
         more += UNSYNCED_WORK * (given.unsynced > 0) + idle.WORK * (given.idle > 0)
+        more += resets.WORK * (given.resets > 0)
     if given.unsynced >= 1 and not given.backup:
         kinds = tuple(kind for kind in kinds if kind not in NEED_FSYNC)
     passed = report(
@@ -157,6 +160,12 @@ def _arguments() -> argparse.Namespace:
         type=float,
         default=IDLE_SHARE,
         help="share of the runs that end with an idle period (default: %(default)s)",
+    )
+    add(
+        "--resets",
+        type=float,
+        default=RESETS_SHARE,
+        help="share of the runs that reset running groups (default: %(default)s)",
     )
     add("--backup", action="store_true", help="add a faulty bucket, and end each run with a restore")
     add(

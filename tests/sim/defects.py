@@ -33,7 +33,13 @@ from kbroker.cluster.raft import messages
 from kbroker.cluster.raft.outbox import Outbox
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.classic.group import ClassicGroup
+from kbroker.groups.classic.withholding import ClassicWithholding
+from kbroker.groups.consumer.withholding import ConsumerWithholding
 from kbroker.groups.group_shard import GroupShard
+from kbroker.groups.members import MemberState
+from kbroker.groups.running_reset.reset import RunningReset
+from kbroker.groups.running_reset.revocation import Revocation
 from kbroker.groups.share.listing import Listing
 from kbroker.node import inspection, last_point, startup
 from kbroker.node.node import Node
@@ -422,6 +428,33 @@ def _let_the_side_with_the_old_voters_win(replaces, own, other):
 @_wraps("restore-ignores-its-own-bucket", Restorer, "_check_own_bucket")
 async def _restore_what_the_flags_name(*_):
     return None
+
+
+@_wraps("reset-written-before-the-release", Revocation, "advance")
+def _take_the_partitions_for_released(advance, revocation):
+    advance(revocation)
+    return True
+
+
+@_wraps("no-rejoin-after-a-failover", ClassicGroup, "_record")
+def _store_no_placeholder(record, group, assignments):
+    with patch.object(group, "_withholding", None):
+        return record(group, assignments)
+
+
+@_wraps("withheld-member-stored-as-stable", ConsumerWithholding, "reconcile")
+def _forget_that_a_member_waits(reconcile, withholding, *arguments):
+    after = reconcile(withholding, *arguments)
+    return after._replace(state=MemberState.STABLE) if after.state is MemberState.UNRELEASED else after
+
+
+@_wraps("no-zeros-before-a-reset", RunningReset, "_commit_zeros")
+def _commit_no_zeros(commit_zeros, reset, places):
+    return commit_zeros(reset, [])
+
+
+_returns("partitions-never-handed-back", Revocation, "end", None)
+_returns("owned-partitions-ignored", ClassicWithholding, "is_owned_in", False)
 
 
 @_wraps("T1", Sealer, "extend")

@@ -2,7 +2,8 @@
 
 The group's leader computes the assignments, so the coordinator removes the partitions from them before it distributes
 them. That rebalance only *announces* the loss: a cooperative member revokes a partition after it has seen an assignment
-without it. A second rebalance confirms it, because a member finishes revoking, and commits, before it joins again.
+without it. A second rebalance confirms it, because a member finishes revoking, and commits, before it joins again. A
+member that missed its SyncGroup response still lists the partition as its own in that join, so the loss is announced again.
 
 The withholding is not stored. A coordinator of any version must still hand the partitions out after a failover, so the
 group's record gets a placeholder member. Its session expires as soon as it is loaded, which starts a rebalance.
@@ -45,6 +46,14 @@ class ClassicWithholding:
         # Whether the leader has sent an assignment that could not be decoded, and so may have contained the partitions.
         self.has_failed = False
         self._partitions = partitions
+
+    def is_owned_in(self, subscription: bytes) -> bool:
+        """Return whether a joining member still owns a withheld partition. Only a cooperative member can."""
+        try:
+            owned = m.read(m.ConsumerProtocolSubscription, subscription, up_to=1).owned_partitions
+        except ProtocolError:  # the leader cannot learn of owned partitions from it either
+            return False
+        return any((each.topic, at) in self._partitions for each in owned for at in each.partitions)
 
     def without(self, assignment: bytes) -> bytes:
         """Return a member's assignment without the withheld partitions. The assignor's user data is kept."""

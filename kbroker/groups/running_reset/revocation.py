@@ -63,7 +63,11 @@ class Revocation:
         if group.is_synced:
             withholding.is_announced = True
             self._hosted.handle(Withhold(withholding))
-        return withholding.is_announced and group.state is GroupState.COMPLETING
+        if not withholding.is_announced or group.state is not GroupState.COMPLETING:
+            return False
+        subscriptions = (each.metadata(group.protocol_name) for each in group.each_member())
+        withholding.is_announced = not any(map(withholding.is_owned_in, subscriptions))
+        return withholding.is_announced
 
     def end(self) -> None:
         """Let the group hand the partitions out again."""

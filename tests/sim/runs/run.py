@@ -32,7 +32,7 @@ from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL, LOST_TOMBSTONE, PAGE_CACHE, STAYING, without_fsync
 from tests.sim.faults.schedule import lone_fault, overlapping_faults, staying_fault
 from tests.sim.faults.voters import give_only_a_seed
-from tests.sim.runs import backup, consumers, idle, sharers
+from tests.sim.runs import backup, consumers, idle, resets, sharers
 from tests.sim.runs.added_partitions import LatestConsumer
 from tests.sim.runs.admin import Balances, Moves, Quotas, Topics
 from tests.sim.runs.groups import Commits, Member
@@ -50,9 +50,10 @@ from tests.support.transactions import tiny_pages
 FAULT_SECONDS = 12.0
 # Of the runs with three brokers, so many spend the first half of that time on one fault that stays.
 STAYING_SHARE = 0.35
-# The shares of all runs that have fsync turned off, and that end with an idle period.
+# The shares of all runs that have fsync turned off, that end with an idle period, and that reset running groups.
 UNSYNCED_SHARE = 0.2
 IDLE_SHARE = 0.3
+RESETS_SHARE = 0.5
 HEAL_SECONDS_MAX = 90.0
 # Brokers, and how many of them found the cluster.
 SHAPES = [(3, 3), (3, 3), (3, 3), (3, 3), (4, 3), (4, 3), (5, 3), (5, 5)]
@@ -165,12 +166,14 @@ def run_seed(
     with_backup: bool = False,
     unsynced_share: float = UNSYNCED_SHARE,
     idle_share: float = IDLE_SHARE,
+    resets_share: float = RESETS_SHARE,
 ) -> Outcome:
     random = Random(f"shape {seed}")
     is_unsynced = (
         not with_backup and has_mode(seed, "unsynced", unsynced_share) and bool(without_fsync(kinds))
     )
     idles = not with_backup and has_mode(seed, "idle", idle_share)
+    has_resets = not with_backup and has_mode(seed, "resets", resets_share)
     if is_unsynced:
         kinds = without_fsync(kinds)
     size, voters = random.choice(SHAPES[:5] if with_backup else SHAPES)
@@ -195,6 +198,7 @@ def run_seed(
         _scaled_down(seed, random),
         backup.small_objects(random) if with_backup else nullcontext(),
         idle.short_fetch_sessions() if idles else nullcontext(),
+        resets.short_timeouts(Random(f"reset timeouts {seed}")),
     ):
         for broker in sim.brokers[voters:]:
             if random.random() < 0.7:
@@ -211,7 +215,10 @@ def run_seed(
                     _play(stage, check.workloads(), kinds, fault_seconds, stays=stays)
                 to_restore = check.finish()
             else:
-                workloads = _play(stage, _workloads(stage, seed), kinds, fault_seconds, stays=stays)
+                workloads = _workloads(stage, seed)
+                if has_resets:
+                    workloads += resets.workloads_of(stage, Random(f"reset groups {seed}"))
+                _play(stage, workloads, kinds, fault_seconds, stays=stays)
                 _verify(stage, workloads)
                 if idles:
                     _verify(stage, idle.pass_days(stage, workloads, Random(f"days {seed}")))
@@ -267,7 +274,7 @@ def _scaled_down(seed: int, random: Random) -> Iterator[None]:
 
 def _play(
     stage: Stage, workloads: list[Workload], kinds: Sequence[str], fault_seconds: float, *, stays: bool
-) -> list[Workload]:
+) -> None:
     """Run the workloads under faults, and let the cluster heal."""
     sim = stage.sim
     for broker in sim.brokers:
@@ -288,7 +295,6 @@ def _play(
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
     sim.wait(working, HEAL_SECONDS_MAX)
     sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
-    return workloads
 
 
 def _verify(stage: Stage, workloads: list[Workload]) -> None:
