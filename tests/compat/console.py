@@ -42,6 +42,8 @@ class Console(Client):
             "auto.commit.interval.ms": 200,
             "metadata.max.age.ms": 2_000,
         }
+        if ask.get("committed"):
+            settings["isolation.level"] = "read_committed"
         options = ["--bootstrap-server", at.servers, "--topic", ask["topic"], "--group", ask["group"]]
         options.append("--from-beginning")
         for name, value in settings.items():

@@ -22,7 +22,8 @@ The operations (every one also has servers, ca, client_id and the fields of `Ide
 A member of a group lives from `join` to `leave`, under a name of the test's, and reads in the background:
     join            member, group, topic, instance_id, protocol (classic, consumer), cooperative, auto_commit,
                     session_ms, heartbeat_ms, pattern (null: the topic),
-                    committed (KafkaJS only)                             -> {}
+                    committed (true: read_committed; absent: the
+                    client's default; only KafkaJS heeds false)          -> {}
     look            member, since (how many records are known)           -> records [[partition, offset]], revoked
                                                                             [partition, ever], error (null: none)
     commit          member, metadata (null: none): all that it read      -> {}

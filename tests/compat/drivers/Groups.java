@@ -174,6 +174,9 @@ class Groups {
                 settings.put("partition.assignment.strategy", "org.apache.kafka.clients.consumer."
                     + (ask.get("cooperative").asBoolean() ? "CooperativeStickyAssignor" : "RangeAssignor"));
             }
+            if (ask.path("committed").asBoolean()) {
+                settings.put("isolation.level", "read_committed");
+            }
             settings.put("auto.offset.reset", "earliest");
             settings.put("enable.auto.commit", ask.get("auto_commit").asBoolean());
             settings.put("auto.commit.interval.ms", 200);

@@ -36,6 +36,7 @@ class KafkaPythonMember(Member):
             group_id=ask["group"],
             group_instance_id=ask["instance_id"],
             auto_offset_reset="earliest",
+            isolation_level="read_committed" if ask.get("committed") else "read_uncommitted",
             enable_auto_commit=ask["auto_commit"],
             auto_commit_interval_ms=200,
             session_timeout_ms=ask["session_ms"],

@@ -49,6 +49,9 @@ func (f franz) Join(ask *Ask) (Member, error) {
 	if ask.Protocol == "consumer" {
 		options = append(options, kgo.ServerSideBalancer())
 	}
+	if ask.Committed {
+		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
 	if ask.Pattern != nil {
 		options = append(options, kgo.ConsumeTopics(*ask.Pattern), kgo.ConsumeRegex())
 	}

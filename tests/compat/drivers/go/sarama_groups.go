@@ -37,6 +37,9 @@ func (s saramaClient) Join(ask *Ask) (Member, error) {
 	config.Consumer.Return.Errors = true
 	config.Metadata.RefreshFrequency = 2 * time.Second
 	config.Metadata.Retry.Max = 200 // a quarter of a second each: a broker may restart
+	if ask.Committed {
+		config.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
 	if ask.InstanceID != nil {
 		config.Consumer.Group.InstanceId = *ask.InstanceID
 	}

@@ -42,6 +42,9 @@ func (segmentio) Join(ask *Ask) (Member, error) {
 		MinBytes:          1,
 		MaxBytes:          4_000_000,
 	}
+	if ask.Committed {
+		reading.IsolationLevel = kafka.ReadCommitted
+	}
 	if ask.AutoCommit {
 		reading.CommitInterval = 200 * time.Millisecond
 	}
