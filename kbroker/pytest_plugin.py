@@ -228,6 +228,7 @@ def _port(config: pytest.Config, options: Any) -> int:
 def pytest_configure(config: pytest.Config) -> None:
     """Register the `kafka_chaos` marker, and the plug-ins for the fault check and the summary."""
     config.pluginmanager.register(_FaultCheck(), "kbroker-faults")
+    config.pluginmanager.register(_AwaitCheck(), "kbroker-awaits")
     config.pluginmanager.register(_Summary(config), _SUMMARY_PLUGIN)
     # If a conftest.py loads this plug-in, `pytest_load_initial_conftests` was not called, so start the broker here.
     _start_early(config, config.option)
@@ -308,6 +309,25 @@ class _Summary:
             terminalreporter.section(heading, yellow=heading != _LEFT_BEHIND)
             for line in dict.fromkeys(line for under, line in self._lines if under == heading):
                 terminalreporter.line(line)
+
+
+class _AwaitCheck:
+    """A plug-in that fails a test if it did not await an async wait, which therefore checked nothing."""
+
+    def pytest_runtest_logstart(self) -> None:
+        """Discard the waits of an earlier test that failed."""
+        self._forgotten()
+
+    @pytest.hookimpl(trylast=True)  # runs after the test, and only if the test passed
+    def pytest_runtest_call(self) -> None:
+        """Fail the test if it has forgotten an `await`."""
+        if forgotten := self._forgotten():
+            pytest.fail(f"`{forgotten[0]}` was called without `await`, so it did not wait.", pytrace=False)
+
+    @staticmethod
+    def _forgotten() -> list[str]:
+        waiting = sys.modules.get("kbroker.testing.waiting")
+        return [] if waiting is None else list(waiting.take_forgotten())
 
 
 class _FaultCheck:

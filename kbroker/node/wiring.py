@@ -37,6 +37,7 @@ from kbroker.server.large_requests import Driver
 from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas
+from kbroker.server.readers import Readers
 from kbroker.server.services import IS_ABOVE_SHARE, Services
 from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
@@ -156,6 +157,7 @@ def build_services(
         threads=threads,
         random=random,
     )
+    sessions = FetchSessions(settings.max_incremental_fetch_session_cache_slots, clock=clock, random=random)
     services: Services = Services(
         node_id=node_id,
         settings=settings,
@@ -171,9 +173,8 @@ def build_services(
         disk_retention=DiskRetention(partitions, settings=settings, state=state, calls=calls, backup=backup),
         clock=clock,
         random=random,
-        sessions=FetchSessions(
-            settings.max_incremental_fetch_session_cache_slots, clock=clock, random=random
-        ),
+        sessions=sessions,
+        readers=Readers(sessions, clock),
         shares=shares,
         share_sessions=ShareSessions(settings.group_share_max_share_sessions, shares),
         producer_ids=ProducerIds(node_id, random),

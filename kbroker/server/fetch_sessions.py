@@ -37,6 +37,7 @@ seconds.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.cooperative import Work
@@ -644,9 +645,15 @@ class FetchSessions:
         self._sizes: dict[int, int] = {}  # each session's size at its last `admit`, by session id
         self._size = 0  # the sum of `_sizes`
         self._sweeps = False  # whether `_end_idle` is scheduled
+        # Called for each Fetch once its partitions are in the session. Set only while `Readers` watches a topic.
+        self.observer: Callable[[Call, FetchSession], None] | None = None
 
     def __len__(self) -> int:
         return len(self._sessions) + len(self._reserved)
+
+    def observe(self, observer: Callable[[Call, FetchSession], None] | None) -> None:
+        """Set or remove the observer."""
+        self.observer = observer
 
     def open(self, access: Access | None = None) -> FetchSession | None:
         """Return a new session, or None if no slot is free."""

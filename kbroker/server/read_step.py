@@ -70,6 +70,10 @@ class ReadStep(Settler):
         """Whether the next read may block the event loop on the disk."""
         return self._loads >= LOADS_MAX or self._is_hurried
 
+    def waiting_since(self) -> float | None:
+        """Return the monotonic time at which the wait for records began, or None if it has not begun."""
+        return None if self._timer is None else self._over_at - self._wait_ms * 0.001
+
     def load(self, not_cached: Iterable[NotCached]) -> None:
         """Load batch headers into the page cache in a thread, and then read again."""
         self.is_loading = True

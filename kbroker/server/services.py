@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from kbroker.server.metadata_cache import MetadataCache
     from kbroker.server.producer_ids import ProducerIds
     from kbroker.server.quotas.limits import Quotas
+    from kbroker.server.readers import Readers
     from kbroker.server.share_sessions import ShareSessions
     from kbroker.server.unsupported_clients import UnsupportedClients
     from kbroker.share.shares import Shares
@@ -66,6 +67,7 @@ class Services:
     clock: Clock
     random: Random
     sessions: FetchSessions
+    readers: Readers
     share_sessions: ShareSessions
     producer_ids: ProducerIds
     quotas: Quotas

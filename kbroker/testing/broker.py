@@ -10,8 +10,8 @@ from __future__ import annotations
 import _thread
 import itertools
 import posix
-from collections.abc import Callable, Coroutine, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
@@ -365,6 +365,12 @@ class Broker(Contents):
     def _lag(self, group: str, topic: str, partition: int | None) -> int:
         self.provided_topics.create_if_expected(self, topic)
         return self._serving().lag(group, topic, partition)
+
+    @contextmanager
+    def _group_checks(self, topic: str | None = None) -> Iterator[Callable[..., Any]]:
+        if topic is not None:
+            self.provided_topics.create_if_expected(self, topic)
+        yield lambda *arguments: self._serving().check_groups(*arguments)
 
     def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
         self._serving().apply(paths, registry.url if registry else None, environment)

@@ -264,6 +264,13 @@ class BrokerThread:
         """Return a group's lag in a topic, or in one partition."""
         return self._client()._lag(group, topic, partition)
 
+    def check_groups(self, method: str, *arguments: Any) -> Any:
+        """Call a method of `GroupChecks`."""
+        from kbroker.testing.group_checks import GroupChecks
+        from kbroker.testing.group_client import GroupClient
+
+        return GroupChecks(GroupClient(self._client()), is_own=True).call(method, *arguments)
+
     def apply(self, paths: list[str], registry_url: str | None, environment: dict[str, str]) -> None:
         """Apply the `kbroker apply` files at `paths`. `registry_url` is the schema registry for their schemas."""
         from kbroker.testing.applying import apply_file

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
@@ -443,14 +443,12 @@ class Cluster(Contents):
                 the first write creates it.
             ValueError: If `isolation` is neither "read_uncommitted" nor "read_committed".
         """
-        count = max(len(view.topics[0].partitions) for view in self._views([topic]))
-        found: list[Record] = []
-        if not count and topic in self.provided_topics.expected:
-            return found
-        for index in range(count or 1) if partition is None else (partition,):
-            with self._client_of(self[self.leader_of(topic, index)]) as client:
-                found += client.records(topic, index, isolation=isolation)
-        return found
+        if any(view.topics[0].partitions for view in self._views([topic])):
+            with self._client_for(topic, partition, exists=True) as client:
+                return client.records(topic, partition, isolation=isolation)
+        if topic in self.provided_topics.expected:
+            return []
+        raise KeyError(f"there is no topic {topic!r}")
 
     def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
         with self._client_for(topic, partition) as client:
@@ -465,6 +463,19 @@ class Cluster(Contents):
         self.coordinator_of(group)
         with self._client_for(topic, partition) as client:
             return client._lag(group, topic, partition)
+
+    @contextmanager
+    def _group_checks(self, topic: str | None = None) -> Iterator[Callable[..., Any]]:
+        from kbroker.testing.group_checks import GroupChecks
+        from kbroker.testing.group_client import GroupClient
+
+        def paused() -> list[external.Address]:
+            return [(broker.host, broker.port()) for broker in self.brokers if broker.paused]
+
+        if topic is not None:
+            self.provided_topics.create_if_expected(self, topic)
+        with self._client_of(*self._awake()) as client:
+            yield GroupChecks(GroupClient(client, paused), is_own=True).call
 
     def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
         from kbroker.testing.applying import apply_file
@@ -507,23 +518,28 @@ class Cluster(Contents):
 
         until(look)
 
-    def _client_for(self, topic: str, partition: int | None) -> ExternalBroker:
-        """Wait until the partition, or every partition if it is None, has a running leader. Then return a client."""
+    def _client_for(self, topic: str, partition: int | None, *, exists: bool = False) -> ExternalBroker:
+        """Wait until the partition, or every partition if it is None, has a running leader. Then return a client.
+
+        With `exists`, also wait until all running brokers know the topic.
+        """
         awake = {broker.id for broker in self._awake()}
 
         def is_led(view: MetadataResponse) -> bool:
             parts = view.topics[0].partitions
-            return all(part.leader_id in awake for part in parts if partition in (None, part.partition_index))
+            chosen = [part for part in parts if partition in (None, part.partition_index)]
+            return bool(parts or not exists) and all(part.leader_id in awake for part in chosen)
 
         self._wait_for([topic], f"know running leaders of {topic}", is_led)
         return self._client_of(self[min(awake)])
 
-    def _client_of(self, broker: ClusterBroker) -> ExternalBroker:
+    def _client_of(self, *brokers: ClusterBroker) -> ExternalBroker:
+        servers = ",".join(broker.bootstrap_servers for broker in brokers)
         if self._connector is None:
-            return ExternalBroker(broker.bootstrap_servers)
+            return ExternalBroker(servers)
         from kbroker.testing.secured_client import SecuredClient
 
-        return SecuredClient(broker.bootstrap_servers, self._connector)
+        return SecuredClient(servers, self._connector)
 
     def _access(self) -> ClientAccess:
         if self.secure and self._secrets is None:

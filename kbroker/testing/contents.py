@@ -6,12 +6,12 @@ socket that a test may have patched.
 
 from __future__ import annotations
 
-import _thread
 import posix
-import sys
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from contextlib import AbstractContextManager
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.testing.folders import absolute
@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 __tracebackhide__ = True
 
 WAIT_SECONDS = 10.0
-# The pause between the polls of `wait_for_records` grows, because each poll reads all records again.
-PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.005, 0.1
+# Waits for a group take longer, because clients send heartbeats and commits only every few seconds.
+GROUP_WAIT_SECONDS = 30.0
 # The timeout message of `wait_for_records` shows this many records, and this many bytes of each key and value.
 SHOWN_RECORDS, SHOWN_BYTES = 5, 60
 PARTITIONERS = ("murmur2", "crc32")
@@ -43,12 +43,31 @@ NOW = -1  # a placeholder timestamp that is replaced with the current time when 
 Text = bytes | str | None
 # The result of an append: the partition, and the offset and timestamp of each record.
 Stored = tuple[int, list[tuple[int, int]]]
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _async_form(wait: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
+    """Return the awaitable form of a blocking wait, with the same arguments."""
+    name = f"{wait.__name__}_async"
+
+    @wraps(wait, assigned=("__module__",))
+    def method(*arguments: P.args, **options: P.kwargs) -> Coroutine[Any, Any, T]:
+        from kbroker.testing.waiting import awaitable
+
+        return awaitable(name, partial(wait, *arguments, **options))
+
+    method.__name__, method.__qualname__ = name, f"Contents.{name}"
+    method.__doc__ = f"Wait as `{wait.__name__}` does, without blocking the event loop of asyncio or trio."
+    return method
 
 
 class Contents(ABC):
     """The base class with the methods that `Broker`, `Cluster` and `ExternalBroker` have in common."""
 
     secure = False  # whether the broker or cluster was created with `secure=True`
+    # The topic, partition and offset of the last record from `produce`, for the message of a failed wait.
+    _produced: tuple[str, int, int] | None = None
 
     @abstractmethod
     def _access(self) -> ClientAccess: ...
@@ -74,6 +93,10 @@ class Contents(ABC):
 
     @abstractmethod
     def _lag(self, group: str, topic: str, partition: int | None) -> int: ...
+
+    @abstractmethod
+    def _group_checks(self, topic: str | None = None) -> AbstractContextManager[Callable[..., Any]]:
+        """Provide `GroupChecks.call` for this broker. If `topic` is the `kafka_topic` fixture's, create it first."""
 
     @abstractmethod
     def _apply(
@@ -257,6 +280,7 @@ class Contents(ABC):
                 raise
             self._create_unless_there(topic)
             index, places = self._append(topic, records, partition, partitioner)
+        self._produced = topic, index, places[-1][0]
         placed = zip(places, records, strict=True)
         return in_partition(
             index, [Record(offset, at, key, each.value, pairs) for (offset, at), each in placed]
@@ -280,7 +304,7 @@ class Contents(ABC):
     ) -> list[Record]:
         """Wait until a topic has at least `count` records, and return all of its records, as `records` does.
 
-        This method blocks. In an async test, call it with `asyncio.to_thread`, so that other tasks can still produce.
+        This method blocks. In an async test, await `wait_for_records_async`, so that other tasks can still produce.
 
         Args:
             topic: The topic's name. The topic does not have to exist yet.
@@ -290,30 +314,144 @@ class Contents(ABC):
             timeout: The maximum time to wait, in seconds.
 
         Raises:
-            TimeoutError: If there are too few records after `timeout`. The message shows the last records found.
+            TimeoutError: If there are too few records after `timeout`. The message shows the last records found, the
+                groups and the likely cause.
             ValueError: If `count`, `isolation` or `timeout` is invalid.
         """
+        from kbroker.testing.waiting import poll
+
         _check_number("count", count)
-        if not isinstance(timeout, int | float) or not 0 <= timeout < float("inf"):
-            raise ValueError(f"timeout={timeout!r}: give a number of seconds, 0 or more")
-        deadline, pause = posix.times().elapsed + timeout, PAUSE_SECONDS
-        never = _thread.allocate_lock()
-        never.acquire()
-        while True:
+        found: list[Record] = []
+        missing = ""
+
+        def has_enough() -> bool:
+            nonlocal found, missing
             try:
                 found, missing = self.records(topic, partition, isolation=isolation), ""
             except KeyError as error:
                 found, missing = [], error.args[0]
-            if len(found) >= count:
-                return found
-            if posix.times().elapsed >= deadline:
-                place = repr(topic) if partition is None else f"partition {partition} of {topic!r}"
-                seen = f"{missing}; the topics are {self.topics()[:20]}" if missing else _summary(found)
-                raise TimeoutError(
-                    f"waited {timeout:g} s for {count} record{'s' * (count != 1)} in {place}: {seen}{_blocked_loop_hint()}"
-                )
-            never.acquire(timeout=pause)
-            pause = min(2 * pause, PAUSE_SECONDS_MAX)
+            return len(found) >= count
+
+        if poll(has_enough, timeout):
+            return found
+        place = repr(topic) if partition is None else f"partition {partition} of {topic!r}"
+        seen = f"{missing}; the topics are {self.topics()[:20]}" if missing else _summary(found)
+        waited = f"waited {timeout:g} s for {count} record{'s' * (count != 1)} in {place}: {seen}"
+        raise self._timed_out("wait_for_records", waited, topic)
+
+    def wait_for_consumer(
+        self, group: str | None, topic: str, *, members: int = 1, timeout: float = GROUP_WAIT_SECONDS
+    ) -> None:
+        """Wait until a record that is produced next will reach a group, even with `auto.offset.reset=latest`.
+
+        Every partition must be assigned, and either have an offset of the group or have been fetched since the
+        assignment. An `ExternalBroker` cannot see fetches, so call `commit_offsets` before the application starts. In an
+        async test, await `wait_for_consumer_async`.
+
+        Args:
+            group: The group id, or `None` for a consumer without a group.
+            topic: The topic's name. The topic does not have to exist yet.
+            members: The minimum number of consumers. Pass it if the application starts several.
+            timeout: The maximum time to wait, in seconds.
+
+        Raises:
+            TimeoutError: If the group is not ready after `timeout`. The message gives the reason.
+            ValueError: If an argument is invalid.
+            RuntimeError: If `group` is `None` on an `ExternalBroker`.
+        """
+        from kbroker.testing.waiting import poll
+
+        _check_names(topic=topic, **({} if group is None else {"group": group}))
+        _check_number("members", members)
+        why = ""
+
+        def is_ready() -> bool:
+            nonlocal why
+            why = check("why_not_ready", group, topic, max(members, 1))
+            return not why
+
+        with self._group_checks(topic) as check:
+            if poll(is_ready, timeout):
+                return
+        raise self._timed_out(
+            "wait_for_consumer", f"waited {timeout:g} s for a consumer of {topic!r}: {why}", topic
+        )
+
+    def wait_until_consumed(self, group: str, topic: str, *, timeout: float = GROUP_WAIT_SECONDS) -> None:
+        """Wait until a group has committed all records that a topic has now, or a share group has acknowledged them.
+
+        Only records that a read_committed consumer can get count, so transaction markers, aborted records and
+        everything from the first open transaction on are ignored. In an async test, await `wait_until_consumed_async`.
+
+        Raises:
+            TimeoutError: If records remain after `timeout` seconds. The message gives the reason.
+            ValueError: If an argument is invalid.
+        """
+        from kbroker.testing.waiting import poll
+
+        _check_names(group=group, topic=topic)
+        why = ""
+        ends: list[int] = []
+
+        def is_consumed() -> bool:
+            nonlocal why, ends
+            why, ends = check("why_not_consumed", group, topic, ends)
+            return not why
+
+        with self._group_checks(topic) as check:
+            if poll(is_consumed, timeout):
+                return
+        raise self._timed_out(
+            "wait_until_consumed", f"waited {timeout:g} s for {topic!r} to be consumed: {why}", topic
+        )
+
+    wait_for_records_async = _async_form(wait_for_records)
+    wait_for_consumer_async = _async_form(wait_for_consumer)
+    wait_until_consumed_async = _async_form(wait_until_consumed)
+
+    def _timed_out(self, method: str, waited: str, topic: str) -> TimeoutError:
+        """Return the error for a failed wait, with its likely causes and the groups."""
+        from kbroker.testing.waiting import running_library
+
+        with self._group_checks() as check:
+            causes, groups = check("explain", topic, self._produced, method == "wait_for_records")
+        if running_library():
+            blocked = (
+                "This wait has blocked the test's event loop, so an application on that loop could not run."
+            )
+            causes.insert(0, f"{blocked} Use `await broker.{method}_async(...)`.")
+        lines = [waited, *(f"Likely cause: {cause}" for cause in causes)]
+        lines += ["Groups:", *(f"  {line}" for line in groups)] if groups else [f"No group reads {topic!r}."]
+        return TimeoutError("\n".join(lines))
+
+    def commit_offsets(
+        self, group: str, topic: str, to: str | int | Mapping[int, int] = "latest", *, share: bool = False
+    ) -> None:
+        """Set a group's offsets before the application starts, so that `auto.offset.reset` does not apply.
+
+        Args:
+            group: The group id. The group does not have to exist.
+            topic: The topic's name.
+            to: "latest" for the current end of every partition, "earliest" for the start, one offset for all
+                partitions, or `{partition: offset}`.
+            share: Whether to create a share group if the group does not exist.
+
+        Raises:
+            KeyError: If the topic or a partition does not exist.
+            ValueError: If an argument is invalid.
+            RuntimeError: If the group has members.
+        """
+        _check_names(group=group, topic=topic)
+        pairs = list(to.items()) if isinstance(to, Mapping) else [(None, to)]
+        is_named = to in ("earliest", "latest")
+        if not is_named and not (
+            pairs and all(isinstance(offset, int) and offset >= 0 for _, offset in pairs)
+        ):
+            raise ValueError(
+                f"Invalid to={to!r}. Expected 'earliest', 'latest', an offset or {{partition: offset}}."
+            )
+        with self._group_checks(topic) as check:
+            check("commit", group, topic, to if is_named else pairs, share)
 
     def committed_offsets(self, group: str) -> dict[tuple[str, int], int]:
         """Return a group's committed offsets as `{(topic, partition): offset}`.
@@ -358,13 +496,10 @@ def check_secure_options(names: Iterable[str]) -> None:
         )
 
 
-def _blocked_loop_hint() -> str:
-    """Return a hint if this thread runs an event loop, whose tasks cannot produce during a wait."""
-    try:
-        sys.modules["asyncio"].get_running_loop()
-    except (KeyError, RuntimeError):
-        return ""
-    return "\nThis wait has blocked the event loop: use await asyncio.to_thread(broker.wait_for_records, ...)"
+def _check_names(**names: Any) -> None:
+    for what, name in names.items():
+        if not isinstance(name, str) or not name:
+            raise ValueError(f"Invalid {what}={name!r}. Expected the {what}'s name as a string.")
 
 
 def _check_number(name: str, number: Any) -> None:

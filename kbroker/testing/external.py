@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import select
 import socket
+import threading
 import time
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
@@ -278,6 +279,13 @@ class ExternalBroker(Contents):
 
         return sum(map(behind, _chosen(topic, partition, leaders)))
 
+    @contextmanager
+    def _group_checks(self, topic: str | None = None) -> Iterator[Callable[..., Any]]:
+        from kbroker.testing.group_checks import GroupChecks
+        from kbroker.testing.group_client import GroupClient
+
+        yield GroupChecks(GroupClient(self), is_own=False).call
+
     def _positions(self, group: str) -> dict[tuple[str, int], Position]:
         from kbroker.testing.group_offsets import positions
 
@@ -371,7 +379,12 @@ class ExternalBroker(Contents):
     def _read(self, topic: str, index: int, leaders: Leaders, level: int) -> list[Record]:
         offset = self._offset(topic, index, EARLIEST, leaders, level)
         end = self._offset(topic, index, LATEST, leaders, level)
-        found: list[Record] = []
+        return in_partition(index, self._scan(topic, index, leaders, offset, end, level))
+
+    def _scan(
+        self, topic: str, index: int, leaders: Leaders, offset: int, end: int, level: int
+    ) -> Iterator[Any]:
+        """Yield the records that a consumer gets from `offset` up to `end`."""
         deadline = time.monotonic() + ANSWER_SECONDS_MAX
         while offset < end:
             part = self._fetch(topic, index, leaders, offset, level)
@@ -386,11 +399,8 @@ class ExternalBroker(Contents):
                 )
             for batch in batches:
                 if not batch.is_control and batch.base_offset not in aborted:
-                    found += in_partition(
-                        index, (each for each in decode_records(batch) if offset <= each.offset < end)
-                    )
+                    yield from (each for each in decode_records(batch) if offset <= each.offset < end)
                 offset = batch.next_offset
-        return found
 
     def _fetch(self, topic: str, index: int, leaders: Leaders, offset: int, level: int) -> FetchResult:
         place = topic, index
@@ -505,6 +515,7 @@ class Wire:
 
     def __init__(self, at: Address, tls: ssl.SSLContext | None = None) -> None:
         self._broken = False
+        self._lock = threading.Lock()  # held during a request, because awaited waits run in other threads
         self._at = at
         self._number = 0
         try:
@@ -517,6 +528,10 @@ class Wire:
 
     def ask(self, request: Message, version: int) -> Any:
         """Send a request and return its response."""
+        with self._lock:
+            return self._exchange(request, version)
+
+    def _exchange(self, request: Message, version: int) -> Any:
         self._number += 1
         try:
             parts: list[Any] = encode_request(request, version, self._number, CLIENT_ID)
@@ -542,11 +557,12 @@ class Wire:
 
     def ended(self) -> bool:
         """Return whether either side has closed the connection. By default, Kafka closes it after ten idle minutes."""
-        if self._broken:
-            return True
-        waiting = select.poll()
-        waiting.register(self._sock, select.POLLIN)
-        return bool(waiting.poll(0))  # no request is pending, so a readable socket means EOF
+        with self._lock:
+            if self._broken:
+                return True
+            waiting = select.poll()
+            waiting.register(self._sock, select.POLLIN)
+            return bool(waiting.poll(0))  # no request is pending, so a readable socket means EOF
 
     def close(self) -> None:
         """Close the connection. Idempotent."""

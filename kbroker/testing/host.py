@@ -239,6 +239,7 @@ CALLS = frozenset(
         "topics",
         "committed",
         "lag",
+        "check_groups",
         "apply",
         "configure_group",
         "create_user",

@@ -13,6 +13,7 @@ from kbroker.protocol.frames import SIZE_BYTES, decode_response, encode_response
 from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.call import Call, Caller
+from kbroker.storage.segments.region import Region
 from kbroker.testing.external import Address, ExternalBroker
 
 # Runs a function in the broker's thread, and returns its result, awaited if it is a coroutine.
@@ -40,7 +41,17 @@ class InsideClient(ExternalBroker):
             # The handler may return some fields as encoded bytes. Encode and decode the response, so that the caller gets
             # every field decoded.
             frame = encode_response(response, version, 0)
-            assert isinstance(frame, bytes), "only Fetch has parts"
+            if not isinstance(frame, bytes):
+                frame = b"".join(map(_bytes_of, frame))
             return decode_response(type(response), version, memoryview(frame)[SIZE_BYTES:])[1]
 
         return self._call(handle)
+
+
+def _bytes_of(part: Any) -> Any:
+    """Return the bytes of a response's part. The records of a Fetch are still in their file."""
+    if not isinstance(part, Region):
+        return part
+    view = memoryview(bytearray(part.size))
+    part.file.read_into(view, part.at)
+    return view

@@ -105,6 +105,10 @@ class RemoteBroker:
         found: int = self._process.ask("lag", self._name, group, topic, partition)
         return found
 
+    def check_groups(self, method: str, *arguments: Any) -> Any:
+        """Call a method of `GroupChecks`."""
+        return self._process.ask("check_groups", self._name, method, *arguments)
+
     def apply(self, paths: list[str], registry_url: str | None, environment: dict[str, str]) -> None:
         """Apply the `kbroker apply` files at `paths`. `registry_url` is the schema registry for their schemas."""
         self._process.ask("apply", self._name, paths, registry_url, environment)

@@ -104,6 +104,7 @@ APIS: dict[int, tuple[str, str]] = {
     27532: ("own", "ReuseOffsets"),
     27533: ("own", "DescribeDamage"),
     27540: ("own", "DescribeClients"),
+    27541: ("own", "DescribeReaders"),
 }
 
 

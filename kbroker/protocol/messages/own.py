@@ -655,3 +655,36 @@ class DescribeClientsResponse(Message, key=27540, valid="0-1", flexible=0):
     left_out: int = int32()
     # How long a topic or group stays listed after its last use.
     window_ms: int = int32("1+", ignorable=True)
+
+
+class DescribeReadersRequest(Message, key=27541, valid="0", flexible=0):
+    """Asks for the clients that have fetched a topic from this broker, and for the age of some groups' assignments."""
+
+    topic: str = string()
+    groups: list[str] = array(STRING)
+
+
+class AssignedGroup(Struct):
+    group_id: str = string()
+    age_seconds: float = float64()  # the time since a member last got an assignment
+    is_connected: bool = boolean()  # whether a client of the group has an open connection to the coordinator
+
+
+class PartitionReading(Struct):
+    client_id: str = string()  # at most the first 256 characters
+    client_host: str = string()
+    partition: int = int32()
+    offset: int = int64()
+    age_seconds: float = float64()  # the time since the request arrived
+
+
+class DescribeReadersResponse(Message, key=27541, valid="0", flexible=0):
+    """The readers of a topic. Times are ages, because the clocks of different brokers cannot be compared."""
+
+    throttle_time_ms: int = int32()
+    error_code: int = int16()
+    groups: list[AssignedGroup] = array(AssignedGroup)
+    # The last Fetch of each open connection for each partition.
+    fetches: list[PartitionReading] = array(PartitionReading)
+    # Each client's last ListOffsets for the latest offset of each partition, if that partition had records.
+    lookups: list[PartitionReading] = array(PartitionReading)

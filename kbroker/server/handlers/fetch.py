@@ -64,6 +64,7 @@ from kbroker.net.responses import Encoded, Slot
 from kbroker.observe import logs
 from kbroker.protocol.messages.fetch import FetchableTopicResponse, FetchResponse, ForgottenTopic
 from kbroker.protocol.wire import compile_builder
+from kbroker.replication.partition import Partition
 from kbroker.server.call import Call, Pause
 from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS, PartitionAnswer, TopicKey, plain_frame
 from kbroker.server.fetch_decoder import AnyPartition, AnyRequest, AnyTopic
@@ -166,6 +167,17 @@ def _session_of(services: Services, call: Call, request: AnyRequest) -> FetchSes
         if session.on_ready is not None:
             session.on_ready.answer_now()
     return session
+
+
+def waiting_fetches(partition: Partition) -> list[tuple[Call, SessionPartition, float]]:
+    """Return each Fetch that waits for the partition's records, with its session entry and the time its wait began."""
+    found = []
+    for entry in partition.watchers():
+        if isinstance(entry, SessionPartition) and isinstance(fetch := entry.session.on_ready, _Fetch):
+            since = None if fetch._step is None else fetch._step.waiting_since()
+            if since is not None:
+                found.append((fetch._call, entry, since))
+    return found
 
 
 class _Fetch(WaitingRequest, Reader):
@@ -275,7 +287,11 @@ class _Fetch(WaitingRequest, Reader):
         """Cache the session for later requests if there is room, and disable waiting if it has no partitions."""
         if not self._session.entries:
             self._wait_ms = 0
-        self._services.sessions.admit(self._session)
+        sessions = self._services.sessions
+        sessions.admit(self._session)
+        observer = sessions.observer
+        if observer is not None:
+            observer(self._call, self._session)
 
     def _follow_in_steps(self, request: AnyRequest) -> Work[None]:
         for topic in request.topics:

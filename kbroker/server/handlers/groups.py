@@ -121,6 +121,7 @@ def handle_sync_group(services: Services, call: Call, request: SyncGroupRequest)
         return SyncGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
     if version >= PROTOCOL_REQUIRED_FROM and (request.protocol_type is None or request.protocol_name is None):
         return SyncGroupResponse(error_code=ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+    services.readers.note_assignment(request.group_id)
     to = PendingResponse(_sync_response, version)
     sync = Sync(
         to=to,

@@ -173,6 +173,9 @@ def _answer(
             answer.offset, answer.timestamp, epoch = found
             if call.version >= FIRST_WITH_EPOCHS:
                 answer.leader_epoch = epoch
+            known = services.cluster.state.topics.get(topic)
+            if asked.timestamp == LATEST and answer.offset > partition.start and known is not None:
+                services.readers.note_lookup(call, known.id.bytes, asked.partition_index, answer.offset)
     yield 1
 
 

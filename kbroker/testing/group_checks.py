@@ -1,0 +1,369 @@
+"""`GroupChecks`: decides whether a topic's consumers are ready or have finished, and explains why not.
+
+Each public method looks at the cluster once, and takes and returns JSON values, because for a `Broker` it runs in the
+broker process. `Contents` does the polling.
+
+Readiness
+---------
+A partition is ready if it is assigned in a stable group, and the member's position no longer depends on when a record
+arrives. That is true if the group has a valid offset there, or if the member has fetched the partition since the group's
+latest assignment. A Fetch does not name its group, so a member is recognized by its client id and host. If members of
+several groups share both, each of them must have a connection that has fetched.
+
+The coordinator and the leader may be different brokers, so they report ages instead of times. The coordinator is asked
+first. A fetch that is younger than the assignment, even though its age was measured later, came after the assignment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import Any, NamedTuple
+
+from kbroker.client.group_kinds import SHARE, Description
+from kbroker.client.isolation import READ_COMMITTED
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse
+from kbroker.server.recent_uses import NAME_CHARS_MAX
+from kbroker.testing.external import (
+    EARLIEST,
+    LATEST,
+    NO_COORDINATOR_YET,
+    PASSING,
+    Address,
+    Leaders,
+    until,
+)
+from kbroker.testing.group_client import GroupClient
+
+# An explanation examines at most this many groups, beginning with those that have members. It shows fewer.
+EXAMINED_MAX, SHOWN_MAX = 200, 10
+SETTLED = ("Stable", "Empty")
+
+Reader = tuple[str, str, int]  # a client id, a host and a partition
+
+
+class Found(NamedTuple):
+    """A group and its coordinator."""
+
+    group: Description
+    at: Address
+
+    def readers(self, topic: str) -> list[Reader]:
+        """Return the member's client id and host for each assigned partition of the topic."""
+        return [
+            (member.client_id[:NAME_CHARS_MAX], member.client_host, index)
+            for member in self.group.members
+            for name, index in member.assigned
+            if name == topic
+        ]
+
+
+class GroupChecks:
+    """The checks behind the group waits. `is_own` means that the test started the brokers, which then report fetches."""
+
+    def __init__(self, client: GroupClient, *, is_own: bool) -> None:
+        self._client = client
+        self._is_own = is_own
+
+    def call(self, method: str, *arguments: Any) -> Any:
+        """Call a public method by its name."""
+        return getattr(self, method)(*arguments)
+
+    def _attempt(self, check: Callable[[], str]) -> str:
+        """Return the result of `check`, or the description of an error that may pass."""
+        try:
+            return check()
+        except KeyError as error:
+            return f"{str(error.args[0]).replace('there', 'There', 1)}."
+        except (KafkaError, ConnectionError) as error:
+            if not (
+                error.code in PASSING | NO_COORDINATOR_YET if isinstance(error, KafkaError) else self._is_own
+            ):
+                raise
+            return f"The cluster is not available: {error}"
+
+    def _find(self, group: str) -> Found:
+        at = self._client.coordinator(group)
+        return Found(self._client.describe(at, group) or Description(group, "", "Empty", ""), at)
+
+    def _survey(self, *, with_empty: bool) -> list[Found]:
+        listed = sorted(self._client.groups(), key=lambda each: (each[2], each[0]))
+        chosen = [(name, at) for name, at, is_empty in listed if with_empty or not is_empty][:EXAMINED_MAX]
+        return [Found(group, at) for name, at in chosen if (group := self._client.describe(at, name))]
+
+    # -- Readiness
+
+    def why_not_ready(self, group: str | None, topic: str, members: int) -> str:
+        """Return why a record that is produced now might not reach the group, or "" if the group is ready."""
+        if group is None and not self._is_own:
+            raise RuntimeError(
+                "An external cluster does not report consumers without a group. Give the consumer a group id, or use "
+                "kbroker.testing.Broker for this test."
+            )
+        if group is None:
+            return self._attempt(lambda: self._why_nobody_fetches(topic, members))
+        return self._attempt(lambda: self._why_not_ready(group, topic, members))
+
+    def _why_not_ready(self, group: str, topic: str, members: int) -> str:
+        leaders, found = self._client.leaders(topic), self._find(group)
+        if why := _why_unsettled(found.group, members):
+            return why
+        if unassigned := leaders.keys() - {index for _, _, index in found.readers(topic)}:
+            return (
+                f"No member of group {group!r} is assigned {_partitions(unassigned)}. Check its subscription."
+            )
+        unknown = self._without_offset(found, topic, leaders)
+        if not unknown:
+            return ""
+        if not self._is_own:
+            return (
+                f"Group {group!r} has no offset in {_partitions(unknown)}, and an external cluster does not report "
+                "fetches. Call `commit_offsets` before the application starts."
+            )
+        if found.group.kind == SHARE:
+            return f"Share group {group!r} has not fetched {_partitions(unknown)} yet. Check that it polls."
+        needed = [each for each in found.readers(topic) if each[2] in unknown]
+        # Listing all groups costs more, so look for others with the same client id only once this group seems ready.
+        if late := self._unmatched(topic, unknown, [found], needed):
+            return f"Group {group!r} has not fetched {_partitions(late)} since its assignment. Check that it polls."
+        others = [each for each in self._on_topic(topic) if each.group.group_id != group]
+        others = [each for each in others if not set(needed).isdisjoint(each.readers(topic))]
+        if others and (late := self._unmatched(topic, unknown, [found, *others], needed)):
+            return (
+                f"Group {group!r} has the same client id as group {others[0].group.group_id!r}, and only one of them "
+                f"has fetched {_partitions(late)}. Close unused consumers, or give each consumer its own client id."
+            )
+        return ""
+
+    def _on_topic(self, topic: str) -> list[Found]:
+        """Return the groups whose members read the topic with Fetch requests."""
+        active = self._survey(with_empty=False)
+        return [each for each in active if each.group.kind != SHARE and each.readers(topic)]
+
+    def _without_offset(self, found: Found, topic: str, leaders: Leaders) -> Leaders:
+        """Return the partitions in which `auto.offset.reset` decides the group's position."""
+        positions = self._client.positions(found.at, found.group.group_id)
+        valid = {index: at for index, at in leaders.items() if (topic, index) in positions}
+        if found.group.kind != SHARE:
+            starts, ends = (self._client.offsets(topic, valid, when) for when in (EARLIEST, LATEST))
+            valid = {i: at for i, at in valid.items() if starts[i] <= positions[topic, i].offset <= ends[i]}
+        return {index: at for index, at in leaders.items() if index not in valid}
+
+    def _unmatched(self, topic: str, leaders: Leaders, groups: list[Found], needed: list[Reader]) -> set[int]:
+        """Return the partitions of `needed` for which some group with that client id lacks a fetch of its own."""
+        late = set()
+        fetches = self._fetches(topic, leaders, groups)
+        for reader in needed:
+            fetched, assigned = fetches.get(reader, ([], []))
+            pairs = zip(sorted(fetched), sorted(assigned), strict=False)
+            if len(fetched) < max(len(assigned), 1) or any(fetch > assignment for fetch, assignment in pairs):
+                late.add(reader[2])
+        return late
+
+    def _fetches(
+        self, topic: str, leaders: Leaders, groups: list[Found]
+    ) -> dict[Reader, tuple[list[float], list[float]]]:
+        """Return the ages of each reader's fetches, and of its assignments in the first group and the connected groups."""
+        names = [each.group.group_id for each in groups]
+        before = _groups_in(self._client.readers(at, topic, names) for at in {each.at for each in groups})
+        found: dict[Reader, tuple[list[float], list[float]]] = {}
+        for at in set(leaders.values()):
+            response = self._client.readers(at, topic, names)
+            for fetch in response.fetches:
+                if leaders.get(fetch.partition) == at:
+                    reader = fetch.client_id, fetch.client_host, fetch.partition
+                    found.setdefault(reader, ([], []))[0].append(fetch.age_seconds)
+            assigned = before | _groups_in([response])
+            for each in groups:
+                # A group that its coordinator does not report has just moved, so no fetch counts for it.
+                state = assigned.get(each.group.group_id, AssignedGroup(age_seconds=-inf, is_connected=True))
+                for reader in each.readers(topic) if state.is_connected or each is groups[0] else ():
+                    if leaders.get(reader[2]) == at:
+                        found.setdefault(reader, ([], []))[1].append(state.age_seconds)
+        return found
+
+    def _why_nobody_fetches(self, topic: str, consumers: int) -> str:
+        leaders = self._client.leaders(topic)
+        counts = dict.fromkeys(leaders, 0)
+        for reader, (fetched, assigned) in self._fetches(topic, leaders, self._on_topic(topic)).items():
+            counts[reader[2]] += max(len(fetched) - len(assigned), 0)
+        late = [index for index, count in counts.items() if count < consumers]
+        who = (
+            "No consumer without a group has" if consumers == 1 else f"Fewer than {consumers} consumers have"
+        )
+        return f"{who} fetched {_partitions(late)}. {_CHECK_APPLICATION}" if late else ""
+
+    # -- Consumption
+
+    def why_not_consumed(self, group: str, topic: str, ends: list[int]) -> tuple[str, list[int]]:
+        """Return why the group has not consumed the topic up to `ends`, or "" if it has.
+
+        Also return `ends` for the next call. An empty list is replaced with the current last stable offsets.
+        """
+
+        def check() -> str:
+            leaders = self._client.leaders(topic)
+            if not ends:
+                stable = self._client.offsets(topic, leaders, LATEST, READ_COMMITTED)
+                if stable != self._client.offsets(topic, leaders, LATEST):
+                    # A commit returns before its markers are written, and its records must not be overlooked.
+                    if self._client.is_ending_transaction():
+                        return "A transaction is still being completed."
+                    stable = self._client.offsets(topic, leaders, LATEST, READ_COMMITTED)
+                ends.extend(stable[index] for index in leaders)
+            return self._why_behind(group, topic, leaders, ends)
+
+        return self._attempt(check), ends
+
+    def _why_behind(self, group: str, topic: str, leaders: Leaders, ends: list[int]) -> str:
+        positions = self._client.positions(self._client.coordinator(group), group)
+        starts = self._client.offsets(topic, leaders, EARLIEST)
+        for index, end in zip(leaders, ends, strict=False):
+            position = positions.get((topic, index))
+            if position is not None and position.lag == 0:
+                continue
+            offset = max(starts[index], -1 if position is None else position.offset)
+            if self._client.has_records(topic, index, leaders, offset, end):
+                state = "has committed no offset" if position is None else f"is at offset {position.offset}"
+                return _why_unsettled(self._find(group).group, 1) or (
+                    f"Group {group!r} {state} in partition {index}, which ends at {end}. A record counts as consumed "
+                    "once its offset is committed, which auto commit does every 5 seconds by default."
+                )
+        return ""
+
+    def commit(self, group: str, topic: str, to: str | list[tuple[int | None, int]], share: bool) -> None:
+        """Set a group's offsets to "earliest", "latest", or (partition, offset) pairs, where None means all partitions."""
+
+        def attempt() -> None:
+            leaders, found = self._client.leaders(topic), self._find(group)
+            if found.group.members:
+                raise RuntimeError(
+                    f"Group {group!r} has members. Call `commit_offsets` before the application starts, and close "
+                    "the consumers of earlier tests."
+                )
+            if isinstance(to, str):
+                wanted = self._client.offsets(topic, leaders, LATEST if to == "latest" else EARLIEST)
+            else:
+                wanted = {i: offset for index, offset in to for i in (leaders if index is None else [index])}
+            if missing := wanted.keys() - leaders.keys():
+                raise KeyError(f"topic {topic!r} has no partition {min(missing)}")
+            write = self._client.set_starts if share or found.group.kind == SHARE else self._client.commit
+            write(found.at, group, topic, wanted)
+
+        until(attempt)
+
+    # -- Explanations
+
+    def explain(
+        self, topic: str, produced: tuple[str, int, int] | None, any_topic: bool
+    ) -> tuple[list[str], list[str]]:
+        """Return the likely causes of a failed wait, and a line for each relevant group.
+
+        `produced` is the topic, partition and offset of the last record from `produce`. With `any_topic`, the groups on
+        other topics count too, because `topic` is an application's output, and its input is unknown.
+        """
+        causes: list[str] = []
+        lines: list[str] = []
+        try:
+            self._explain(topic, produced, any_topic, causes, lines)
+        except (KeyError, KafkaError, OSError) as error:  # the wait's own error matters more
+            lines.append(f"The groups could not be listed: {error}")
+        return causes[:SHOWN_MAX], lines[:SHOWN_MAX]
+
+    def _explain(
+        self,
+        topic: str,
+        produced: tuple[str, int, int] | None,
+        any_topic: bool,
+        causes: list[str],
+        lines: list[str],
+    ) -> None:
+        source = produced[0] if produced and any_topic and produced[0] != topic else None
+        is_source_read = False
+        for found in self._survey(with_empty=True):
+            group, name = found.group, found.group.group_id
+            assigned = {each for member in group.members for each, _ in member.assigned}
+            topics = assigned | {each for each, _ in self._client.positions(found.at, name)}
+            # A classic group does not show its topics while it rebalances.
+            is_rebalancing = group.group_state not in SETTLED
+            is_candidate = self._is_own and bool(group.members) and (any_topic or not assigned)
+            if not (topics & {topic, source} or is_candidate):
+                continue
+            clients = ", ".join(sorted({repr(member.client_id) for member in group.members})[:SHOWN_MAX])
+            members = f"{len(group.members)} member{'s' * (len(group.members) != 1)}"
+            lines.append(
+                f"{name!r}: {group.group_state}, {members}{f' (client id {clients})' if clients else ''}, "
+                f"topics {sorted(topics)[:SHOWN_MAX]}"
+            )
+            is_source_read |= source in assigned or is_rebalancing
+            if is_rebalancing and any_topic:
+                causes.append(_why_unsettled(group, 1))
+            for each in sorted(assigned if any_topic and self._is_own else assigned & {topic, source}):
+                causes += self._late_start(
+                    found, each, produced if produced and produced[0] == each else None
+                )
+        if source is not None and not is_source_read and source in self._client.topics():
+            causes.append(
+                f"No consumer has joined a group on {source!r}, where `produce` last wrote. {_CHECK_APPLICATION}"
+            )
+
+    def _late_start(self, found: Found, topic: str, produced: tuple[str, int, int] | None) -> list[str]:
+        """Return a sentence if the group seems to have started behind the produced record, or behind any record."""
+        name, leaders = found.group.group_id, self._client.leaders(topic)
+        hint = "Call `wait_for_consumer` before producing, or `commit_offsets` before the application starts."
+        if self._is_own and found.group.kind != SHARE:
+            age = max(
+                (each.age_seconds for each in self._client.readers(found.at, topic, [name]).groups), default=0
+            )
+            readers = found.readers(topic)
+            lookups = [
+                each for at in set(leaders.values()) for each in self._client.readers(at, topic, []).lookups
+            ]
+            for each in lookups:
+                is_members = (
+                    each.client_id,
+                    each.client_host,
+                    each.partition,
+                ) in readers and each.age_seconds < age
+                if is_members and (
+                    not produced or (each.partition == produced[1] and each.offset > produced[2])
+                ):
+                    return [
+                        f"The consumer of group {name!r} started after {'the' if produced else 'a'} record was written. "
+                        f"With auto.offset.reset=latest, it skipped to offset {each.offset} in partition "
+                        f"{each.partition} of {topic!r}. {hint}"
+                    ]
+        elif produced:
+            position = self._client.positions(found.at, name).get((topic, produced[1]))
+            if position is None or (found.group.kind == SHARE and position.offset > produced[2]):
+                return [
+                    f"The consumer of group {name!r} may have started after the record was written. {hint}"
+                ]
+        return []
+
+
+_CHECK_APPLICATION = "Check that the application is running, and that it has this broker's address."
+
+
+def _why_unsettled(group: Description, members: int) -> str:
+    """Return why the group has too few members or no final assignment, or "" if it is stable."""
+    name, count = group.group_id, len(group.members)
+    if not count:
+        return f"No consumer has joined group {name!r}. {_CHECK_APPLICATION}"
+    if group.group_state not in SETTLED:
+        return (
+            f"Group {name!r} is rebalancing ({group.group_state}). A consumer that was not closed, or that does not "
+            "poll, delays a rebalance until it times out."
+        )
+    return f"Only {count} of {members} consumers have joined group {name!r}." if count < members else ""
+
+
+def _groups_in(responses: Iterable[DescribeReadersResponse]) -> dict[str, AssignedGroup]:
+    return {each.group_id: each for response in responses for each in response.groups}
+
+
+def _partitions(indexes: Iterable[int]) -> str:
+    listed = sorted(indexes)
+    more = ", ..." * (len(listed) > SHOWN_MAX)
+    return f"partition{'s' * (len(listed) != 1)} {', '.join(map(str, listed[:SHOWN_MAX]))}{more}"

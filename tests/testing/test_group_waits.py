@@ -1,0 +1,343 @@
+"""`wait_for_consumer`, `wait_until_consumed` and `commit_offsets`, their async forms, and their timeout messages."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from contextlib import ExitStack
+from functools import partial
+from itertools import count
+
+import anyio
+import pytest
+from confluent_kafka import Producer
+
+from kbroker.protocol.messages.own import DescribeReadersRequest
+from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from kbroker.testing import Broker, Cluster, ErrorCode, ExternalBroker
+from tests.support import raw_groups
+from tests.support.python_runs import run
+from tests.support.raw_client import RawClient, address_of, fetch_request
+from tests.support.waiting import LIMIT_S, eventually
+from tests.testing.services import aiokafka_service, confluent_service, kafka_python_service, share_service
+
+pytestmark = pytest.mark.slow
+
+PARTITIONS = 6
+SERVICES = {
+    "confluent-kafka": confluent_service,
+    "cooperative": partial(
+        confluent_service, settings={"partition.assignment.strategy": "cooperative-sticky"}
+    ),
+    "consumer-protocol": partial(confluent_service, settings={"group.protocol": "consumer"}),
+    "share": share_service,
+    "kafka-python": kafka_python_service,
+}
+_numbers = count()
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Broker() as one:
+        yield one
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, offsets_topic_num_partitions=3, share_coordinator_state_topic_num_partitions=3) as one:
+        yield one
+
+
+@pytest.fixture(scope="module")
+def external(broker):
+    with ExternalBroker(broker.bootstrap_servers) as one:
+        yield one
+
+
+@pytest.fixture(scope="module")
+def inside():
+    with Broker() as one:
+        one.call(lambda node: None)
+        yield one
+
+
+@pytest.fixture
+def each(request):
+    return request.getfixturevalue(request.param)
+
+
+def on(*kinds):
+    return pytest.mark.parametrize("each", kinds, indirect=True)
+
+
+@pytest.fixture
+def name():
+    """The name of a topic, and of a group, that no test has used."""
+    return f"waits-{next(_numbers)}"
+
+
+@pytest.fixture
+def connect(broker):
+    with ExitStack() as stack:
+        yield lambda: stack.enter_context(RawClient(address_of(broker.bootstrap_servers)))
+
+
+def fill(broker, topic):
+    """Write one record to each partition, and return the values."""
+    return [broker.produce(topic, f"{index}", partition=index)[0].value for index in range(PARTITIONS)]
+
+
+def why(wait, *arguments, **options):
+    with pytest.raises(TimeoutError) as failed:
+        wait(*arguments, timeout=0, **options)
+    return str(failed.value)
+
+
+def assignment(topic):
+    """Return a classic assignment of partition 0."""
+    return b"\0\0\0\0\0\1" + len(topic).to_bytes(2) + topic.encode() + b"\0\0\0\1\0\0\0\0\xff\xff\xff\xff"
+
+
+# -- services with default settings
+
+
+@on("broker", "cluster")
+@pytest.mark.parametrize("service", SERVICES)
+def test_a_ready_service_gets_the_next_record_of_every_partition(each, service, name):
+    each.create_topic(name, PARTITIONS)
+    each.produce(name, "old")
+
+    with SERVICES[service](each, name, name) as values:
+        each.wait_for_consumer(name, name, timeout=LIMIT_S)
+        written = fill(each, name)
+        eventually(lambda: len(values) >= PARTITIONS, "the records")
+
+    each.wait_until_consumed(name, name, timeout=LIMIT_S)
+    assert written == sorted(values)
+
+
+@on("broker", "inside")
+@pytest.mark.parametrize("has_group", [True, False])
+def test_an_aiokafka_service_runs_while_the_test_awaits_it(each, name, has_group):
+    each.create_topic(name, PARTITIONS)
+    group = name if has_group else None
+
+    async def scenario():
+        async with aiokafka_service(each, group, name) as values:
+            await each.wait_for_consumer_async(group, name, timeout=LIMIT_S)
+            written = fill(each, name)
+            await asyncio.to_thread(eventually, lambda: len(values) >= PARTITIONS, "the records")
+        assert written == sorted(values)
+
+    asyncio.run(scenario())
+
+
+def test_an_external_cluster_is_ready_only_with_offsets(broker, external, name):
+    broker.create_topic(name, PARTITIONS)
+    with confluent_service(broker, name, name):
+        broker.wait_for_consumer(name, name, timeout=LIMIT_S)
+        assert "Call `commit_offsets` before" in why(external.wait_for_consumer, name, name)
+        with pytest.raises(RuntimeError, match="has members"):
+            external.commit_offsets(name, name)
+
+    external.commit_offsets(name, name)
+    assert "No consumer has joined" in why(external.wait_for_consumer, name, name)
+    with confluent_service(broker, name, name):
+        external.wait_for_consumer(name, name, timeout=LIMIT_S)
+        assert "Only 1 of 2 consumers" in why(external.wait_for_consumer, name, name, members=2)
+
+
+# -- which fetches count
+
+
+def test_a_fetch_that_was_waiting_before_the_first_wait_counts(broker, connect, name):
+    broker.create_topic(name)
+    raw_groups.join(connect(), name, assignment(name))
+    connect().send(fetch_request(name, max_wait_ms=60_000), 11)
+    connect().ask(fetch_request(name, 1), 11)  # a round trip, after which the broker has the first request
+
+    broker.wait_for_consumer(name, name, timeout=LIMIT_S / 2)
+
+
+def test_only_a_valid_fetch_since_the_assignment_on_an_open_connection_counts(broker, connect, name):
+    broker.create_topic(name)
+    connect().send(fetch_request(name, max_wait_ms=60_000), 11)
+    raw_groups.join(connect(), name, assignment(name))
+    unfetched = "has not fetched partition 0 since its assignment"
+    assert unfetched in why(broker.wait_for_consumer, name, name)
+
+    consumer = connect()
+    assert (
+        ErrorCode.OFFSET_OUT_OF_RANGE
+        == consumer.ask(fetch_request(name, 5), 11).responses[0].partitions[0].error_code
+    )
+    assert unfetched in why(broker.wait_for_consumer, name, name)
+
+    consumer.ask(fetch_request(name), 11)
+    broker.wait_for_consumer(name, name, timeout=0)
+
+    consumer.close()
+    eventually(lambda: not connect().ask(DescribeReadersRequest(topic=name), 0).fetches[1:], "the close")
+    assert unfetched in why(broker.wait_for_consumer, name, name)
+
+
+def test_an_incremental_fetch_counts_for_the_partitions_of_its_session(broker, connect, name):
+    broker.create_topic(name)
+    consumer = connect()
+    session_id = consumer.ask(fetch_request(name, session_epoch=0), 11).session_id
+    raw_groups.join(connect(), name, assignment(name))
+    assert "has not fetched" in why(broker.wait_for_consumer, name, name)
+
+    incremental = fetch_request(name, session_id=session_id, session_epoch=1)
+    incremental.topics.clear()
+    consumer.ask(incremental, 11)
+
+    broker.wait_for_consumer(name, name, timeout=0)
+
+
+def test_two_groups_with_one_client_id_need_two_fetching_connections(broker, connect, name):
+    broker.create_topic(name)
+    for group in (name, f"{name}-other"):
+        raw_groups.join(connect(), group, assignment(name))
+    why(broker.wait_for_consumer, name, name)
+
+    connect().ask(fetch_request(name), 11)
+    assert f"same client id as group '{name}-other'" in why(broker.wait_for_consumer, name, name)
+    assert "No consumer without a group" in why(broker.wait_for_consumer, None, name)
+
+    connect().ask(fetch_request(name), 11)
+    broker.wait_for_consumer(name, name, timeout=0)
+
+
+def test_a_committed_offset_counts_only_within_the_log(broker, connect, name):
+    broker.create_topic(name)
+    broker.commit_offsets(name, name, 1)
+    raw_groups.join(connect(), name, assignment(name))
+    assert "has not fetched" in why(broker.wait_for_consumer, name, name)
+
+    broker.produce(name, "one")
+    broker.wait_for_consumer(name, name, timeout=0)
+
+
+# -- consumption
+
+
+@on("broker", "cluster", "external")
+def test_markers_and_aborted_or_open_transactions_are_not_waited_for(each, name):
+    each.create_topic(name, 2)
+    producer = Producer({"bootstrap.servers": each.bootstrap_servers, "transactional.id": name})
+    producer.init_transactions(LIMIT_S)
+
+    def transact(end):
+        producer.begin_transaction()
+        producer.produce(name, b"one", partition=0)
+        producer.flush(LIMIT_S)
+        end(LIMIT_S)
+
+    transact(producer.commit_transaction)
+    why(each.wait_until_consumed, name, name)
+    transact(producer.abort_transaction)
+    transact(producer.flush)
+    why(each.wait_until_consumed, name, name)
+
+    each.commit_offsets(name, name, {0: 1})
+    each.wait_until_consumed(name, name, timeout=LIMIT_S)
+    producer.abort_transaction(LIMIT_S)
+
+
+def test_deleted_records_are_not_waited_for(broker, connect, name):
+    broker.produce(name, "one", "two")
+    broker.commit_offsets(name, name, "earliest")
+    raw_groups.join(connect(), name, assignment(name))
+    assert "is at offset 0 in partition 0, which ends at 2" in why(broker.wait_until_consumed, name, name)
+
+    deleted = DeleteRecordsTopic(name=name, partitions=[DeleteRecordsPartition(partition_index=0, offset=2)])
+    connect().ask(DeleteRecordsRequest(topics=[deleted], timeout_ms=30_000), 1)
+
+    broker.wait_until_consumed(name, name, timeout=0)
+
+
+@on("broker", "cluster", "external")
+@pytest.mark.parametrize("share", [False, True])
+def test_offsets_are_set_to_the_end_the_start_or_numbers(each, name, share):
+    each.create_topic(name, 2)
+    each.produce(name, "one", "two", partition=1)
+
+    found = []
+    for to in ("latest", "earliest", {1: 1}, 0):
+        each.commit_offsets(name, name, to, share=share)
+        found.append([offset for _, offset in sorted(each.committed_offsets(name).items())])
+
+    assert [[0, 2], [0, 0], [0, 1], [0, 0]] == found
+    with pytest.raises(KeyError, match="no partition 2"):
+        each.commit_offsets(name, name, {2: 0})
+    with pytest.raises(ValueError, match="Invalid to='end'"):
+        each.commit_offsets(name, name, "end")
+
+
+# -- messages
+
+
+def test_a_timeout_says_that_nobody_reads_the_produced_record(broker, name):
+    broker.produce(name, "one")
+
+    assert f"Likely cause: No consumer has joined a group on '{name}'" in why(broker.wait_for_records, "out")
+
+
+@on("broker", "cluster")
+def test_a_timeout_says_that_the_consumer_started_after_the_record(each, name):
+    each.produce(name, "early")
+    with confluent_service(each, name, name):
+        each.wait_for_consumer(name, name, timeout=LIMIT_S)
+        message = why(each.wait_for_records, "out")
+        each.produce(name, "in time")
+        assert "started after" not in why(each.wait_for_records, "out")
+
+    assert f"Likely cause: The consumer of group '{name}' started after the record" in message
+    assert f"\n  '{name}': Stable, 1 member (client id 'rdkafka'), topics ['{name}']" in message
+
+
+def test_a_timeout_says_that_a_group_is_rebalancing(broker, connect, name):
+    broker.create_topic(name)
+    raw_groups.join(connect(), name, assignment(name))
+    raw_groups.Member(connect(), name).named().send_join()
+    cause = f"Group '{name}' is rebalancing (PreparingRebalance)"
+
+    eventually(lambda: cause in why(broker.wait_for_records, name), "the rebalance")
+    assert cause in why(broker.wait_for_consumer, name, name)
+
+
+# -- async
+
+
+def test_a_blocking_wait_in_an_event_loop_names_its_async_form(broker, name):
+    async def scenario():
+        assert "Use `await broker.wait_for_consumer_async(...)`" in why(broker.wait_for_consumer, name, name)
+        with pytest.raises(TimeoutError) as failed:
+            await broker.wait_for_consumer_async(name, name, timeout=0)
+        assert "event loop" not in str(failed.value)
+
+    asyncio.run(scenario())
+
+
+@on("broker", "external")
+def test_waits_run_concurrently_under_anyio_and_end_when_cancelled(each, name):
+    async def scenario():
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(partial(each.wait_for_records_async, name, 2, timeout=10 * LIMIT_S))
+            await anyio.wait_all_tasks_blocked()
+            written = each.produce(name, "one")
+            assert written == await each.wait_for_records_async(name, timeout=LIMIT_S)
+            tasks.cancel_scope.cancel()
+
+    anyio.run(scenario)
+
+    eventually(
+        lambda: not any("kbroker-wait" in thread.name for thread in threading.enumerate()), "the threads' end"
+    )
+
+
+def test_a_forgotten_await_fails_the_test(tmp_path):
+    tests = "def test_it(kafka_broker):\n    kafka_broker.wait_until_consumed_async('billing', 'orders')\n"
+
+    assert "`wait_until_consumed_async` was called without `await`" in run(tmp_path, tests, status=1)
