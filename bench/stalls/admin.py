@@ -26,6 +26,7 @@ def descriptions(stage: Stage) -> None:
     stage.measure("", cluster.DescribeClusterRequest())
     stage.measure("", own.DescribeRefusalsRequest())
     stage.measure("", own.DescribeBackupRequest())
+    stage.measure("# partitions", own.DescribeReadersRequest(topic=wide.name))
     stage.measure(
         "no bucket", own.CreateRestorePointRequest(timeout_ms=1000), expected=[ErrorCode.INVALID_CONFIG]
     )

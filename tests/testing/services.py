@@ -2,11 +2,11 @@
 
 import asyncio
 import threading
+import warnings
 from contextlib import asynccontextmanager, contextmanager, suppress
 
 from aiokafka import AIOKafkaConsumer
 from confluent_kafka import Consumer, ShareConsumer
-from kafka import KafkaConsumer
 
 from tests.support.waiting import LIMIT_S
 
@@ -47,6 +47,10 @@ def share_service(broker, group, topic):
 
 
 def kafka_python_service(broker, group, topic):
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)  # kafka-python's import warns on Python 3.11
+        from kafka import KafkaConsumer
+
     consumer = KafkaConsumer(topic, group_id=group, **broker.client_config("kafka-python"))
 
     def poll():
@@ -62,7 +66,7 @@ async def aiokafka_service(broker, group, topic):
     async def run():
         async with AIOKafkaConsumer(topic, group_id=group, **broker.client_config("aiokafka")) as consumer:
             async for record in consumer:
-                values.append(record.value)
+                values.append(record.value)  # noqa: PERF401 - the test reads the list meanwhile
 
     task = asyncio.create_task(run())
     try:

@@ -13,7 +13,9 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.protocol.messages.own import DescribeReadersRequest
+from kbroker.protocol.messages.security import AclCreation, CreateAclsRequest
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from kbroker.security.acls import CLUSTER_NAME, Operation, Pattern, Permission, Resource
 from kbroker.testing import Broker, Cluster, ErrorCode, ExternalBroker
 from tests.support import raw_groups
 from tests.support.python_runs import run
@@ -217,6 +219,37 @@ def test_a_committed_offset_counts_only_within_the_log(broker, connect, name):
 
     broker.produce(name, "one")
     broker.wait_for_consumer(name, name, timeout=0)
+
+
+def test_readers_are_described_only_with_permission_for_the_topic_and_the_group(name):
+    acls = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    with (
+        Broker(acls | {"allow.everyone.if.no.acl.found": True}) as broker,
+        RawClient(address_of(broker.bootstrap_servers)) as raw,
+    ):
+        broker.create_topic(name)
+        raw_groups.join(raw, name, assignment(name))
+        found = []
+        for kind, resource in (
+            (Resource.GROUP, name),
+            (Resource.TOPIC, name),
+            (Resource.CLUSTER, CLUSTER_NAME),
+        ):
+            found.append(raw.ask(DescribeReadersRequest(topic=name, groups=[name]), 0))
+            reserving = AclCreation(
+                resource_type=kind,
+                resource_name=resource,
+                resource_pattern_type=Pattern.LITERAL,
+                principal="User:somebody",
+                host="*",
+                operation=Operation.ALL,
+                permission_type=Permission.ALLOW,
+            )
+            raw.ask(CreateAclsRequest(creations=[reserving]), 3)
+        found.append(raw.ask(DescribeReadersRequest(topic=name, groups=[name]), 0))
+
+    denied = [(ErrorCode.TOPIC_AUTHORIZATION_FAILED, 0), (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, 0)]
+    assert [(0, 1), (0, 0), *denied] == [(each.error_code, len(each.groups)) for each in found]
 
 
 # -- consumption
