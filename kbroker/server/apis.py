@@ -302,7 +302,6 @@ OWN_APIS: dict[int, Api] = {
     27533: _read("handlers.damage.handle_describe_damage", 0, 0, on_each(Op.READ, Resource.TOPIC)),
     27540: _read("handlers.clients.handle_describe_clients", 0, 1, on_cluster(Op.DESCRIBE)),
     27541: _read("handlers.readers.handle_describe_readers", 0, 0, on_cluster(Op.DESCRIBE)),
-    27541: _read("handlers.readers.handle_describe_readers", 0, 0, on_cluster(Op.DESCRIBE)),
 }
 
 

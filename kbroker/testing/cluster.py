@@ -25,7 +25,7 @@ from kbroker.protocol.wire import Message
 from kbroker.testing import external, leaders
 from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
-from kbroker.testing.contents import Contents, Stored, access_to, check_secure_options
+from kbroker.testing.contents import Address, Contents, Stored, access_to, check_secure_options
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
 from kbroker.testing.folders import make_folder, remove_folder
 from kbroker.testing.provided_topics import ProvidedTopics
@@ -469,7 +469,7 @@ class Cluster(Contents):
         from kbroker.testing.group_checks import GroupChecks
         from kbroker.testing.group_client import GroupClient
 
-        def paused() -> list[external.Address]:
+        def paused() -> list[Address]:
             return [(broker.host, broker.port()) for broker in self.brokers if broker.paused]
 
         if topic is not None:

@@ -43,6 +43,9 @@ NOW = -1  # a placeholder timestamp that is replaced with the current time when 
 Text = bytes | str | None
 # The result of an append: the partition, and the offset and timestamp of each record.
 Stored = tuple[int, list[tuple[int, int]]]
+Address = tuple[str, int]
+# The address of each partition's leader in one topic. A missing leader is looked up again.
+Leaders = dict[int, Address]
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -359,23 +362,15 @@ class Contents(ABC):
             ValueError: If an argument is invalid.
             RuntimeError: If `group` is `None` on an `ExternalBroker`.
         """
-        from kbroker.testing.waiting import poll
+        from kbroker.testing.waiting import poll_reason
 
         _check_names(topic=topic, **({} if group is None else {"group": group}))
         _check_number("members", members)
-        why = ""
-
-        def is_ready() -> bool:
-            nonlocal why
-            why = check("why_not_ready", group, topic, max(members, 1))
-            return not why
-
         with self._group_checks(topic) as check:
-            if poll(is_ready, timeout):
-                return
-        raise self._timed_out(
-            "wait_for_consumer", f"waited {timeout:g} s for a consumer of {topic!r}: {why}", topic
-        )
+            why = poll_reason(lambda: check("why_not_ready", group, topic, max(members, 1)), timeout)
+        if why:
+            waited = f"waited {timeout:g} s for a consumer of {topic!r}: {why}"
+            raise self._timed_out("wait_for_consumer", waited, topic)
 
     def wait_until_consumed(self, group: str, topic: str, *, timeout: float = GROUP_WAIT_SECONDS) -> None:
         """Wait until a group has committed all records that a topic has now, or a share group has acknowledged them.
@@ -387,23 +382,21 @@ class Contents(ABC):
             TimeoutError: If records remain after `timeout` seconds. The message gives the reason.
             ValueError: If an argument is invalid.
         """
-        from kbroker.testing.waiting import poll
+        from kbroker.testing.waiting import poll_reason
 
         _check_names(group=group, topic=topic)
-        why = ""
         ends: list[int] = []
 
-        def is_consumed() -> bool:
-            nonlocal why, ends
+        def why_not() -> str:
+            nonlocal ends
             why, ends = check("why_not_consumed", group, topic, ends)
-            return not why
+            return str(why)
 
         with self._group_checks(topic) as check:
-            if poll(is_consumed, timeout):
-                return
-        raise self._timed_out(
-            "wait_until_consumed", f"waited {timeout:g} s for {topic!r} to be consumed: {why}", topic
-        )
+            why = poll_reason(why_not, timeout)
+        if why:
+            waited = f"waited {timeout:g} s for {topic!r} to be consumed: {why}"
+            raise self._timed_out("wait_until_consumed", waited, topic)
 
     wait_for_records_async = _async_form(wait_for_records)
     wait_for_consumer_async = _async_form(wait_for_consumer)
@@ -441,6 +434,8 @@ class Contents(ABC):
             ValueError: If an argument is invalid.
             RuntimeError: If the group has members.
         """
+        from kbroker.testing.waiting import poll_reason
+
         _check_names(group=group, topic=topic)
         pairs = list(to.items()) if isinstance(to, Mapping) else [(None, to)]
         is_named = to in ("earliest", "latest")
@@ -451,7 +446,10 @@ class Contents(ABC):
                 f"Invalid to={to!r}. Expected 'earliest', 'latest', an offset or {{partition: offset}}."
             )
         with self._group_checks(topic) as check:
-            check("commit", group, topic, to if is_named else pairs, share)
+            wanted = to if is_named else pairs
+            why = poll_reason(lambda: check("commit", group, topic, wanted, share), GROUP_WAIT_SECONDS)
+        if why:
+            raise TimeoutError(f"The offsets of group {group!r} could not be set. {why}")
 
     def committed_offsets(self, group: str) -> dict[tuple[str, int], int]:
         """Return a group's committed offsets as `{(topic, partition): offset}`.

@@ -37,10 +37,10 @@ from kbroker.protocol.messages.topics import (
 )
 from kbroker.protocol.records import decode_records
 from kbroker.protocol.wire import Message
-from kbroker.testing.contents import NOW, Contents, Stored, access_to
+from kbroker.testing.contents import NOW, Address, Contents, Leaders, Stored, access_to
 from kbroker.testing.ownership import TEST_REGISTRY_PREFIX, Ownership
 from kbroker.testing.record import Record, in_partition
-from kbroker.testing.text import config_text, raise_if_refused
+from kbroker.testing.text import NO_COORDINATOR_YET, NOT_THERE, PASSING, config_text, raise_if_refused
 
 if TYPE_CHECKING:
     import ssl
@@ -64,24 +64,6 @@ METADATA, CREATE_TOPICS, DELETE_TOPICS, LIST_OFFSETS, FETCH = 8, 5, 3, 5, 11
 PRODUCE, FIND_COORDINATOR, ALTER_CONFIGS, DESCRIBE_CONFIGS = 8, 3, 1, 2
 API_VERSIONS, METADATA_WITH_IDS = 0, 10  # Metadata v10 needs Kafka 2.8
 
-# Errors from a broker that is not the partition's leader. Metadata can list a new leader before that broker knows it
-# leads, or still list the old leader.
-NOT_THERE = frozenset(
-    {
-        ErrorCode.NOT_LEADER_OR_FOLLOWER,
-        ErrorCode.LEADER_NOT_AVAILABLE,
-        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    }
-)
-# Retriable errors. A new leader returns OFFSET_NOT_AVAILABLE until its high watermark has caught up (KIP-207).
-PASSING = NOT_THERE | {ErrorCode.OFFSET_NOT_AVAILABLE}
-NO_COORDINATOR_YET = frozenset(
-    {ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
-)
-
-Address = tuple[str, int]
-# The address of each partition's leader in one topic. A missing leader is looked up again.
-Leaders = dict[int, Address]
 T = TypeVar("T")
 
 

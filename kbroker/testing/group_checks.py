@@ -20,21 +20,15 @@ from collections.abc import Callable, Iterable
 from math import inf
 from typing import Any, NamedTuple
 
+from kbroker.client.admin import EARLIEST, LATEST
 from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse
 from kbroker.server.recent_uses import NAME_CHARS_MAX
-from kbroker.testing.external import (
-    EARLIEST,
-    LATEST,
-    NO_COORDINATOR_YET,
-    PASSING,
-    Address,
-    Leaders,
-    until,
-)
+from kbroker.testing.contents import Address, Leaders
 from kbroker.testing.group_client import GroupClient
+from kbroker.testing.text import NO_COORDINATOR_YET, PASSING
 
 # An explanation examines at most this many groups, beginning with those that have members. It shows fewer.
 EXAMINED_MAX, SHOWN_MAX = 200, 10
@@ -70,11 +64,13 @@ class GroupChecks:
         """Call a public method by its name."""
         return getattr(self, method)(*arguments)
 
-    def _attempt(self, check: Callable[[], str]) -> str:
+    def _attempt(self, check: Callable[[], str], *, needs_topic: bool = False) -> str:
         """Return the result of `check`, or the description of an error that may pass."""
         try:
             return check()
         except KeyError as error:
+            if needs_topic:
+                raise
             return f"{str(error.args[0]).replace('there', 'There', 1)}."
         except (KafkaError, ConnectionError) as error:
             if not (
@@ -232,10 +228,13 @@ class GroupChecks:
                 )
         return ""
 
-    def commit(self, group: str, topic: str, to: str | list[tuple[int | None, int]], share: bool) -> None:
-        """Set a group's offsets to "earliest", "latest", or (partition, offset) pairs, where None means all partitions."""
+    def commit(self, group: str, topic: str, to: str | list[tuple[int | None, int]], share: bool) -> str:
+        """Set a group's offsets to "earliest", "latest", or (partition, offset) pairs, where None means all partitions.
 
-        def attempt() -> None:
+        Return why the offsets cannot be set yet, or "" once they are.
+        """
+
+        def attempt() -> str:
             leaders, found = self._client.leaders(topic), self._find(group)
             if found.group.members:
                 raise RuntimeError(
@@ -250,8 +249,9 @@ class GroupChecks:
                 raise KeyError(f"topic {topic!r} has no partition {min(missing)}")
             write = self._client.set_starts if share or found.group.kind == SHARE else self._client.commit
             write(found.at, group, topic, wanted)
+            return ""
 
-        until(attempt)
+        return self._attempt(attempt, needs_topic=True)
 
     # -- Explanations
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
 from kbroker.client import group_kinds
 from kbroker.client.group_kinds import Description
@@ -20,18 +20,36 @@ from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOff
 from kbroker.protocol.messages.own import DescribeReadersRequest, DescribeReadersResponse
 from kbroker.protocol.messages.transactions import ListTransactionsRequest
 from kbroker.protocol.wire import Message
-from kbroker.testing import external, group_offsets
-from kbroker.testing.external import Address, ExternalBroker, Leaders
+from kbroker.testing import group_offsets
+from kbroker.testing.contents import Address, Leaders
 from kbroker.testing.group_offsets import Position
 from kbroker.testing.text import raise_if_refused
 
-OFFSET_COMMIT, ALTER_SHARE_GROUP_OFFSETS, DESCRIBE_READERS = 7, 0, 0  # API versions
+OFFSET_COMMIT, FIND_COORDINATOR, DESCRIBE_READERS = 7, 3, 0  # API versions
+
+
+class Transport(Protocol):
+    """The part of an `ExternalBroker` that reaches the brokers."""
+
+    def topics(self) -> list[str]: ...
+
+    def _wire(self, at: Address) -> Any: ...
+
+    def _any_wire(self) -> Any: ...
+
+    def _metadata(self, names: list[str] | None) -> Any: ...
+
+    def _leaders(self, name: str, only: int | None) -> Leaders: ...
+
+    def _scan(
+        self, topic: str, index: int, leaders: Leaders, offset: int, end: int, level: int
+    ) -> Iterator[Any]: ...
 
 
 class GroupClient:
     """A blocking client for groups. `paused` returns the brokers that would not respond, and so are never asked."""
 
-    def __init__(self, client: ExternalBroker, paused: Callable[[], Collection[Address]] = tuple) -> None:
+    def __init__(self, client: Transport, paused: Callable[[], Collection[Address]] = tuple) -> None:
         self._client = client
         self._paused = paused
         self._versions: dict[Address, dict[int, int]] = {}
@@ -47,7 +65,7 @@ class GroupClient:
     def versions(self, at: Address) -> dict[int, int]:
         """Return the newest version of each API that a broker supports."""
         if at not in self._versions:
-            served = self.ask(at, ApiVersionsRequest(), external.API_VERSIONS).api_keys
+            served = self.ask(at, ApiVersionsRequest(), group_offsets.API_VERSIONS).api_keys
             self._versions[at] = {each.api_key: each.max_version for each in served}
         return self._versions[at]
 
@@ -77,7 +95,7 @@ class GroupClient:
             ]
             asked = [ListOffsetsTopic(name=topic, partitions=led)]
             request = ListOffsetsRequest(replica_id=-1, isolation_level=isolation, topics=asked)
-            for part in self.ask(at, request, external.LIST_OFFSETS).topics[0].partitions:
+            for part in self.ask(at, request).topics[0].partitions:
                 raise_if_refused(part)
                 found[part.partition_index] = part.offset
         return found
@@ -93,7 +111,7 @@ class GroupClient:
 
     def coordinator(self, group: str) -> Address:
         """Return the address of a group's coordinator."""
-        found = self._client._any_wire().ask(FindCoordinatorRequest(key=group), external.FIND_COORDINATOR)
+        found = self._client._any_wire().ask(FindCoordinatorRequest(key=group), FIND_COORDINATOR)
         raise_if_refused(found)
         return found.host, found.port
 
@@ -143,7 +161,7 @@ class GroupClient:
         ]
         topics = [share_offsets.AlterShareGroupOffsetsRequestTopic(topic_name=topic, partitions=starts)]
         request = share_offsets.AlterShareGroupOffsetsRequest(group_id=group, topics=topics)
-        raise_if_refused(response := self.ask(at, request, ALTER_SHARE_GROUP_OFFSETS))
+        raise_if_refused(response := self.ask(at, request))
         for part in response.responses[0].partitions:
             raise_if_refused(part)
 

@@ -14,7 +14,8 @@ from kbroker.protocol.wire import Message
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.call import Call, Caller
 from kbroker.storage.segments.region import Region
-from kbroker.testing.external import Address, ExternalBroker
+from kbroker.testing.contents import Address
+from kbroker.testing.external import ExternalBroker
 
 # Runs a function in the broker's thread, and returns its result, awaited if it is a coroutine.
 InBroker = Callable[[Callable[[Node], Any]], Any]

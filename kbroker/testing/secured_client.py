@@ -13,7 +13,8 @@ from functools import cache, partial
 from kbroker.config.client_files import ClientAccess
 from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from kbroker.security.sasl import scram
-from kbroker.testing.external import Address, ExternalBroker, Wire
+from kbroker.testing.contents import Address
+from kbroker.testing.external import ExternalBroker, Wire
 from kbroker.testing.text import raise_if_refused
 
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 1, 1  # API versions

@@ -8,6 +8,21 @@ from kbroker.errors import ErrorCode, KafkaError
 
 NOT_RUNNING = "the broker is not running: start it, or use it in a with block"
 
+# Errors from a broker that is not the partition's leader. Metadata can list a new leader before that broker knows it
+# leads, or still list the old leader.
+NOT_THERE = frozenset(
+    {
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    }
+)
+# Retriable errors. A new leader returns OFFSET_NOT_AVAILABLE until its high watermark has caught up (KIP-207).
+PASSING = NOT_THERE | {ErrorCode.OFFSET_NOT_AVAILABLE}
+NO_COORDINATOR_YET = frozenset(
+    {ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
+)
+
 
 def config_name(name: str) -> str:
     """Replace the underscores in an option's name with dots, except within a listener name such as `sasl_ssl`."""

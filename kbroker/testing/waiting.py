@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 __tracebackhide__ = True
 
@@ -41,6 +41,19 @@ def poll(is_done: Callable[[], bool], timeout: float) -> bool:
     return True
 
 
+def poll_reason(why_not: Callable[[], str], timeout: float) -> str:
+    """Call `why_not` until it returns "" or `timeout` seconds have passed. Return its last result."""
+    why = ""
+
+    def is_done() -> bool:
+        nonlocal why
+        why = why_not()
+        return not why
+
+    poll(is_done, timeout)
+    return why
+
+
 def _held_lock() -> _thread.LockType:
     lock = _thread.allocate_lock()
     lock.acquire()
@@ -62,11 +75,11 @@ def awaitable(name: str, wait: Callable[[], T]) -> Coroutine[Any, Any, T]:
     """Return a coroutine that runs the blocking `wait`. `name` is the method that the test has called."""
     import os
 
-    coroutine = _in_thread(wait)
+    coroutine: Any = _in_thread(wait)
     coroutine.__qualname__ = name  # for Python's warning about a coroutine that was never awaited
     if "PYTEST_CURRENT_TEST" in os.environ:
         _created.append((name, coroutine))
-    return coroutine
+    return cast("Coroutine[Any, Any, T]", coroutine)
 
 
 async def _in_thread(wait: Callable[[], T]) -> T:
