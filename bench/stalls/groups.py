@@ -12,6 +12,7 @@ from kbroker.protocol.messages import (
     consumer_protocol,
     groups,
     offsets,
+    own,
     share_fetch,
     share_groups,
     share_offsets,
@@ -65,9 +66,22 @@ def classic_group(stage: Stage) -> None:
         ),
     )
     stage.measure("", groups.HeartbeatRequest(**member))
+    stage.measure("# partitions", running_reset("classic", wide))
     stage.measure("that group becomes a consumer group", consumer_heartbeat("classic", "new", [wide.name]))
     leaving = [groups.MemberIdentity(member_id=joined.member_id)]
     stage.measure("", groups.LeaveGroupRequest(group_id="classic", members=leaving))
+
+
+def running_reset(group: str, topic: Topic) -> Message:
+    moved = topic.partitions[: own.RESET_PARTITIONS_MAX]
+    others = topic.partitions[len(moved) :][: own.RESET_PARTITIONS_MAX]
+    return own.ResetRunningGroupRequest(
+        group_id=group,
+        action=own.ResetAction.START,
+        reset_id=topic.id,
+        offsets=[own.ResetOffset(topic=topic.name, partition=index) for index in moved],
+        never_written=[own.ResetPlace(topic=topic.name, partition=index) for index in others],
+    )
 
 
 def join(group: str, topics: list[str]) -> Message:

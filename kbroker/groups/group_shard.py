@@ -282,7 +282,11 @@ class HostedGroup:
         self.offsets.commit(commit, self._check_commit)
 
     def _check_commit(self, commit: Commit) -> ErrorCode:
-        return ErrorCode.NOT_COORDINATOR if self.gone else self.group.check_commit(commit, self.shard.now())
+        error = ErrorCode.NOT_COORDINATOR if self.gone else self.group.check_commit(commit, self.shard.now())
+        # A large commit may have been accepted before a reset's offsets were written, and still follow them in the log.
+        if self.reset is not None and not error:
+            self.reset.note_commit(commit)
+        return error
 
     def delete_offsets(self, request: DeleteOffsets) -> None:
         """Delete the requested offsets, except those of topics that the group subscribes to."""

@@ -10,7 +10,7 @@ import pytest
 
 from kbroker.errors import ErrorCode, StartError
 from kbroker.protocol.messages import APIS as NAMES
-from kbroker.protocol.messages import configs, groups, quotas, security
+from kbroker.protocol.messages import configs, consumer_protocol, groups, own, quotas, security
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.own import ReplacedOffset, ReplaceOffsetsRequest
@@ -23,6 +23,7 @@ from kbroker.server.authorization.changes import CHANGES
 from kbroker.server.handlers.acls import ACLS_PER_REQUEST_MAX
 from kbroker.testing import Broker
 from tests.compat import acl_probes, group_requests
+from tests.support import raw_groups
 from tests.support.acls import (
     AUTHORIZER,
     JAAS,
@@ -252,6 +253,70 @@ def test_replacing_offsets_needs_the_rights_of_a_commit_or_of_a_deletion(stage):
 
     assert (DENIED, ErrorCode.GROUP_AUTHORIZATION_FAILED) == (replace("secret", 1), replace("t", -1))
     assert replace("t", 1) not in (DENIED, ErrorCode.GROUP_AUTHORIZATION_FAILED)
+
+
+def running_member(stage, *topics):
+    """Return the only member of the group g, which holds partition 0 of the topics and has committed 5 in t."""
+    held = [consumer_protocol.TopicPartition(topic=name, partitions=[0]) for name in topics]
+    assignment = consumer_protocol.write(
+        consumer_protocol.ConsumerProtocolAssignment(assigned_partitions=held), 0
+    )
+    member = raw_groups.join(stage.admin, "g", assignment, topics=raw_groups.subscription(*topics))
+    assert 0 == member.commit("t", 5)
+    return member
+
+
+def reset_running(client, action, *never_written):
+    request = own.ResetRunningGroupRequest(
+        group_id="g",
+        action=action,
+        reset_id=b"\1" * 16,
+        offsets=[own.ResetOffset(topic="t", offset=8, previewed_offset=5)]
+        * (action != own.ResetAction.STATUS),
+        never_written=[own.ResetPlace(topic=name) for name in never_written],
+    )
+    return client.ask(request, 0)
+
+
+def test_resetting_a_running_group_needs_read_on_every_topic_that_it_names_or_changes(stage):
+    stage.broker.create_topic("secret")
+    running_member(stage, "t", "secret")
+    start, status = own.ResetAction.START, own.ResetAction.STATUS
+
+    assert ErrorCode.GROUP_AUTHORIZATION_FAILED == reset_running(stage.anne, start).error_code
+    set_acls(stage.admin, allow("READ", "GROUP", "g"))
+    assert DENIED == reset_running(stage.anne, start).error_code
+    set_acls(stage.admin, allow("READ", "TOPIC", "t"))
+    for never_written in (), ("secret",):
+        refused = reset_running(stage.anne, start, *never_written)
+        assert (DENIED, False) == (refused.error_code, "secret" in repr(refused))
+
+    set_acls(stage.admin, allow("READ", "TOPIC", "secret"))
+    assert "revoking" == reset_running(stage.anne, start, "secret").state
+    set_acls(stage.admin, deny("READ", "TOPIC", "t"))
+    hidden = reset_running(stage.anne, status)
+    assert (DENIED, []) == (hidden.error_code, hidden.partitions)
+
+
+def test_a_reset_of_a_running_group_is_audited_with_the_offset_that_it_replaced(stage):
+    def lines():
+        found = [line for line in stage.audit() if line.get("api") == "ResetRunningGroup"]
+        return [(line["audit"], line["principal"], line["resource"], line["details"]) for line in found]
+
+    member = running_member(stage, "t")
+    set_acls(stage.admin, allow("READ", "GROUP", "g"), allow("READ", "TOPIC", "t"))
+    for action in own.ResetAction.VALIDATE, own.ResetAction.START, own.ResetAction.START:
+        assert 0 == reset_running(stage.anne, action).error_code
+    stage.anne.close()
+
+    assert (0, 0) == (member.commit("t", 6), member.leave())
+
+    move = {"topic": "t", "partition": 0, "offset": 8}
+    expected = [
+        ("changed", "User:anne", "g", move | {"stage": name, "old_offset": old})
+        for name, old in (("started", 5), ("written", 6))
+    ]
+    eventually(lines, equals=expected)
 
 
 # -- the ACL APIs

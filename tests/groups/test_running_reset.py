@@ -1,0 +1,687 @@
+"""ResetRunningGroup over a real log, with members that follow each protocol one request at a time."""
+
+from uuid import UUID
+
+import pytest
+
+from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.cooperative import run_now
+from kbroker.errors import ErrorCode as E
+from kbroker.errors import KafkaError
+from kbroker.groups.events import Commit, Fetcher, Heartbeat, Join, Leave, LeavingMember, Protocol, Sync
+from kbroker.groups.running_reset.reset import REMEMBERED_SECONDS
+from kbroker.protocol.messages import consumer_protocol as m
+from kbroker.protocol.messages import own
+from kbroker.protocol.messages.own import ResetAction, ResetState
+from kbroker.replication.partition import Partition
+from kbroker.replication.transaction_rules import EndMarker, Permit
+from kbroker.server.handlers.running_reset import handle_reset_running_group
+from tests.support.consumer_groups import Consumer, consumer_house
+from tests.support.groups import beat as share_beat
+from tests.support.streams_groups import Streamer, streams_house
+
+ALL = [0, 1, 2, 3]
+OLD, NEW = 5, 8
+LONG_MS = 300_000
+
+
+class Reader:
+    """A member that fetches the offset of each partition that it gets, and keeps it as its position."""
+
+    def __init__(self, stage, name, instance_id=None):
+        self.stage, self.name, self.instance_id = stage, name, instance_id
+        self.positions = {}
+
+    def take(self, partitions, member_id=None, epoch=-1):
+        new = [("t", at) for at in partitions if at not in self.positions]
+        fetcher = Fetcher(member_id, epoch, self.name, "/host")
+        found = run_now(self.stage.house.groups.fetching("g", new, fetcher)).offsets
+        known = self.positions | {at: offset.offset for (_, at), offset in found.items()}
+        self.positions = {at: known.get(at) for at in partitions}
+
+    def commit(self, at, offset):
+        return self.stage.house.commit("g", {("t", at): offset}, generation=self.epoch, member=self.id)
+
+
+class Eager(Reader):
+    """A classic member that gives up all its partitions before it joins."""
+
+    keeps_partitions = False
+
+    def __init__(self, *args):
+        super().__init__(*args)
+        self.id, self.epoch, self.next = "", -1, self.join
+
+    def step(self):
+        send, self.next = self.next, None
+        if send is not None:
+            send()
+
+    def send(self, event):
+        self.stage.house.groups.handle("g", event)
+
+    def join(self):
+        if not self.keeps_partitions:
+            self.positions = {}
+        owned = [m.TopicPartition(topic="t", partitions=list(self.positions))]
+        metadata = m.write(m.ConsumerProtocolSubscription(topics=["t"], owned_partitions=owned), 1)
+        ids = self.id, self.instance_id, self.name, "/host"
+        self.send(
+            Join(self.joined, *ids, LONG_MS, LONG_MS, "consumer", (Protocol("range", metadata),), False, True)
+        )
+
+    def joined(self, answer):
+        if answer.error:
+            return self.failed(answer.error)
+        self.id, self.epoch = answer.member_id, answer.generation
+        ids = sorted(member_id for member_id, _, _ in answer.members)
+        given = tuple((each, self.assignment(ALL[at :: len(ids)])) for at, each in enumerate(ids))
+        self.next = lambda: self.send(
+            Sync(self.synced, self.epoch, self.id, self.instance_id, None, None, given)
+        )
+
+    def assignment(self, partitions):
+        topics = [m.TopicPartition(topic="t", partitions=partitions)]
+        return m.write(m.ConsumerProtocolAssignment(assigned_partitions=topics), 1)
+
+    def synced(self, answer):
+        if answer.error:
+            return self.failed(answer.error)
+        self.next = lambda: self.adopt(answer.assignment)
+
+    def adopt(self, assignment):
+        topics = m.read(m.ConsumerProtocolAssignment, assignment).assigned_partitions if assignment else []
+        before = set(self.positions)
+        self.take([at for each in topics for at in each.partitions])
+        self.next = self.join if before - set(self.positions) else self.beat
+
+    def beat(self):
+        self.send(Heartbeat(self.beaten, self.epoch, self.id, self.instance_id))
+
+    def beaten(self, answer):
+        self.next = self.beat
+        if answer.error:
+            self.failed(answer.error)
+
+    def failed(self, error):
+        if error in (E.UNKNOWN_MEMBER_ID, E.ILLEGAL_GENERATION):
+            self.positions = {}
+        self.id = "" if error is E.UNKNOWN_MEMBER_ID else self.id
+        self.next = self.join
+
+    def leave(self):
+        if self.instance_id is None:
+            self.send(Leave(lambda _: None, (LeavingMember(self.id, None),)))
+
+
+class Cooperative(Eager):
+    keeps_partitions = True
+
+
+class Modern(Reader):
+    """A member of the consumer protocol."""
+
+    def __init__(self, stage, name, instance_id=None):
+        super().__init__(stage, name, instance_id)
+        stage.started += 1
+        self.id = f"{name}-{stage.started}"
+        self.consumer = Consumer(stage.house, self.id, instance_id=instance_id, client_id=name)
+
+    @property
+    def epoch(self):
+        return self.consumer.epoch
+
+    def step(self):
+        consumer = self.consumer
+        consumer.house = self.stage.house
+        if consumer.epoch:
+            answer = consumer.beat(owned=consumer.assignment, client_id=self.name)
+        else:
+            answer = consumer.beat(**consumer.join_fields() | {"rebalance_timeout_ms": LONG_MS})
+        if answer.error in (E.UNKNOWN_MEMBER_ID, E.FENCED_MEMBER_EPOCH):
+            consumer.epoch, consumer.assignment = 0, {}
+        if answer.error != E.COORDINATOR_NOT_AVAILABLE:
+            self.take(consumer.partitions, self.id, consumer.epoch)
+
+    def leave(self):
+        self.consumer.beat(epoch=-2 if self.instance_id else -1, instance_id=self.instance_id)
+
+
+class Stage:
+    """A group "g" of the members "a" and "b", which has committed `OLD` in the `committed` partitions of "t"."""
+
+    def __init__(self, kinds, *, static=False, committed=ALL):
+        self.house, self.started = consumer_house(len(ALL)), 0
+        self.house.commit("g", {("t", at): OLD for at in committed})
+        self.members = []
+        for name, kind in zip("ab", kinds, strict=True):
+            self.members.append(kind(self, name, name if static else None))
+            self.run(24)
+        assert ALL == sorted(self.positions())
+
+    def run(self, steps, seconds=0.5):
+        """Let the members take turns at sending one request."""
+        for number in range(steps):
+            self.members[number % len(self.members)].step()
+            self.house.settle()
+            self.wait(seconds)
+
+    def run_until(self, reached, seconds=0.5):
+        for _ in range(100):
+            if reached():
+                return
+            self.run(len(self.members), seconds)
+        raise AssertionError("the group does not get there")
+
+    def wait(self, seconds):
+        self.house.clock.advance(int(seconds * 1000))
+        self.house.settle()
+
+    def positions(self):
+        found = [each for member in self.members for each in member.positions.items()]
+        assert len(found) == len(dict(found)), "two members read one partition"
+        return dict(found)
+
+    def holder(self, at=0):
+        return next(each for each in self.members if at in each.positions)
+
+    def offsets(self):
+        return {at: offset for (_, at), offset in self.house.committed("g").items()}
+
+    def start(self, offset=NEW, **fields):
+        return ask(self.house, ResetAction.START, {0: offset}, **fields)
+
+    def status(self, **fields):
+        return ask(self.house, ResetAction.STATUS, {}, **fields)
+
+    def finish(self):
+        """Run until the group is at rest, and check that every partition is read from its committed offset."""
+        self.run(40)
+        assert self.offsets() == self.positions()
+        assert ALL == sorted(self.positions())
+        return self.status()
+
+
+def ask(house, action, offsets, *, reset_id=1, previewed=OLD, never_written=(), settle=True):
+    request = own.ResetRunningGroupRequest(
+        group_id="g",
+        action=action,
+        reset_id=UUID(int=reset_id).bytes,
+        offsets=[
+            own.ResetOffset(topic="t", partition=at, offset=offset, previewed_offset=previewed)
+            for at, offset in offsets.items()
+        ],
+        never_written=[own.ResetPlace(topic="t", partition=at) for at in never_written],
+    )
+    response = run_now(handle_reset_running_group(house.services, house.call(0), request))
+    if settle:
+        house.settle()
+    return response
+
+
+KINDS = {
+    "eager": (Eager, Eager),
+    "cooperative": (Cooperative, Cooperative),
+    "consumer": (Modern, Modern),
+    "mixed": (Cooperative, Modern),
+}
+each_kind = pytest.mark.parametrize("kinds", KINDS.values(), ids=KINDS)
+each_protocol = pytest.mark.parametrize(
+    "kinds", [KINDS["cooperative"], KINDS["consumer"]], ids=["classic", "consumer"]
+)
+AFTER = {0: NEW, 1: OLD, 2: OLD, 3: OLD}
+BEFORE = dict.fromkeys(ALL, OLD)
+
+
+# -- a reset that succeeds
+
+
+@each_kind
+@pytest.mark.parametrize("offset", [NEW, OLD, 0], ids=["skip", "same offset", "rewind"])
+def test_the_holder_reads_from_the_new_offset(kinds, offset):
+    stage = Stage(kinds)
+    stage.holder().positions[0] = OLD + 1
+    former = stage.holder()
+
+    assert ResetState.REVOKING == stage.start(offset).state
+    status = stage.finish()
+
+    [each] = status.partitions
+    assert (ResetState.WRITTEN, BEFORE | {0: offset}) == (status.state, stage.positions())
+    assert (OLD, True, -1, -1) == (
+        each.old_offset,
+        each.is_fetched,
+        each.first_commit,
+        each.conflicting_commit,
+    )
+    assert (former.name, False) == (each.former_holder.client_id, each.is_former_holder_gone)
+    assert stage.holder().id == each.holder.member_id
+
+
+@each_protocol
+def test_the_other_partitions_keep_their_positions(kinds):
+    stage = Stage(kinds)
+    for at in ALL:
+        stage.holder(at).positions[at] = 99
+
+    stage.start()
+    stage.run(40)
+
+    assert {0: NEW, 1: 99, 2: 99, 3: 99} == stage.positions()
+
+
+@each_kind
+def test_a_commit_during_the_revocation_is_accepted_and_then_replaced(kinds):
+    stage = Stage(kinds)
+    stage.start()
+
+    assert [E.NONE] == stage.holder().commit(0, NEW + 2)
+    [each] = stage.finish().partitions
+
+    assert (AFTER, NEW + 2, -1) == (stage.offsets(), each.old_offset, each.conflicting_commit)
+
+
+@pytest.mark.parametrize("kind", [Eager, Cooperative])
+def test_a_member_that_is_faster_than_the_log_does_not_fetch_the_old_offset(kind):
+    stage = Stage((kind, kind))
+    stage.start()
+
+    for _ in range(10):
+        for member in stage.members * 10:
+            member.step()
+        stage.house.settle()
+
+    assert AFTER == stage.positions()
+
+
+def test_a_commit_from_before_the_reset_is_fenced_in_a_consumer_group():
+    stage = Stage(KINDS["consumer"])
+    holder = stage.holder()
+    epoch = holder.epoch
+    stage.start()
+    stage.finish()
+
+    assert [E.STALE_MEMBER_EPOCH] == stage.house.commit(
+        "g", {("t", 0): 6}, generation=epoch, member=holder.id
+    )
+
+
+def test_more_partitions_than_one_step_of_work_are_written_at_once():
+    house = consumer_house(1500)
+    house.commit("g", {("t", 0): OLD})
+
+    ask(house, ResetAction.START, dict.fromkeys(range(1500), NEW))
+
+    assert ResetState.WRITTEN == ask(house, ResetAction.STATUS, {}).state
+    assert [NEW] * 1500 == list(house.committed("g").values())
+
+
+# -- refusals
+
+
+def test_groups_whose_partitions_cannot_be_withheld_are_refused():
+    def reason(house):
+        before = house.log_of("g")
+        response = ask(house, ResetAction.START, {0: NEW})
+        assert (ResetState.UNSUPPORTED, before) == (response.state, house.log_of("g"))
+        return response.reason
+
+    def classic(**fields):
+        house = consumer_house()
+        house.join("g", topics=["t"], **fields)
+        return house
+
+    streams, share, odd = streams_house(), consumer_house(), consumer_house()
+    Streamer(streams, "a").join()
+    share_beat(share, "a")
+    odd.stable("g", "t", assignment=b"mine")
+
+    assert "Kafka Streams" in reason(streams)
+    assert "Kafka Streams" in reason(classic(protocols=(Protocol("stream", b""),)))
+    assert "Kafka Connect" in reason(classic(protocol_type="connect"))
+    assert "not consumers" in reason(classic(protocol_type="sr"))
+    assert "share group" in reason(share)
+    assert "cannot be decoded" in reason(odd)
+    assert "cannot be decoded" in reason(classic(protocols=(Protocol("range", b"?"),)))
+
+
+@pytest.mark.parametrize(
+    ("action", "offsets", "reset_id", "error"),
+    [
+        (3, {0: 1}, 1, E.INVALID_REQUEST),
+        (ResetAction.START, {0: 1}, 0, E.INVALID_REQUEST),
+        (ResetAction.START, {}, 1, E.INVALID_REQUEST),
+        (ResetAction.START, {0: -1}, 1, E.INVALID_REQUEST),
+        (ResetAction.START, dict.fromkeys(range(own.RESET_PARTITIONS_MAX + 1), 1), 1, E.INVALID_REQUEST),
+        (ResetAction.START, {6: 1}, 1, E.UNKNOWN_TOPIC_OR_PARTITION),
+        (ResetAction.START, {-1: 1}, 1, E.UNKNOWN_TOPIC_OR_PARTITION),
+    ],
+)
+def test_an_invalid_request_is_rejected(action, offsets, reset_id, error):
+    house = consumer_house()
+    house.commit("g", {("t", 0): OLD})
+
+    assert error == ask(house, action, offsets, reset_id=reset_id).error_code
+
+
+@pytest.mark.parametrize(
+    ("previewed", "offset", "state"),
+    [(2, 4, "passed"), (-1, 4, "passed"), (4, 4, "passed"), (2, OLD, "revoking"), (4, 3, "revoking")],
+)
+def test_only_a_forward_move_that_the_group_has_passed_is_refused(previewed, offset, state):
+    response = Stage(KINDS["consumer"]).start(offset, previewed=previewed)
+
+    assert (state, OLD) == (response.state, response.partitions[0].old_offset)
+
+
+@each_kind
+def test_other_partitions_without_an_offset_get_0_before_the_first_rebalance_or_prevent_the_reset(kinds):
+    stage = Stage(kinds, committed=[1])
+
+    refused = stage.start(never_written=[2])
+    assert (ResetState.UNCOMMITTED, [2, 3]) == (
+        refused.state,
+        [each.partition for each in refused.uncommitted],
+    )
+    assert ResetState.READY == ask(stage.house, ResetAction.VALIDATE, {0: NEW}, never_written=[2, 3]).state
+    assert {1: OLD} == stage.offsets()
+
+    stage.start(never_written=[1, 2, 3], settle=False)
+    assert "Stable" == stage.house.groups.group("g").state
+    stage.house.settle()
+    assert "Stable" != stage.house.groups.group("g").state
+    assert {1: OLD, 2: 0, 3: 0} == stage.offsets()
+
+
+def test_during_a_rebalance_all_subscribed_partitions_count_as_assigned():
+    house = consumer_house(3)
+    house.join("g", topics=["t"])
+
+    assert [1, 2] == [each.partition for each in ask(house, ResetAction.VALIDATE, {0: NEW}).uncommitted]
+
+
+def test_a_reset_is_known_only_by_its_own_id_and_for_a_limited_time():
+    stage = Stage(KINDS["consumer"])
+    stage.start()
+
+    assert (ResetState.REVOKING, ResetState.BUSY) == (stage.start().state, stage.start(reset_id=2).state)
+    assert ResetState.UNKNOWN == stage.status(reset_id=2).state
+    stage.finish()
+    assert ResetState.WRITTEN == stage.start().state
+
+    stage.start(0, reset_id=2)
+    assert ResetState.UNKNOWN == stage.finish().state
+    assert ResetState.WRITTEN == stage.status(reset_id=2).state
+    stage.run(60, REMEMBERED_SECONDS / 60)
+    assert ResetState.UNKNOWN == stage.status(reset_id=2).state
+
+
+# -- no partition stays withheld
+
+
+@each_kind
+@pytest.mark.parametrize("steps", range(0, 20, 2))
+def test_after_a_failover_every_partition_is_handed_out(kinds, steps):
+    stage = Stage(kinds, static=True)
+    stage.start()
+    stage.run(steps)
+
+    stage.house = stage.house.again()
+
+    assert ResetState.UNKNOWN == stage.finish().state
+    assert stage.offsets() in (BEFORE, AFTER)
+
+
+@each_kind
+@pytest.mark.parametrize("static", [False, True])
+@pytest.mark.parametrize("steps", [0, 2, 6, 8])
+def test_a_holder_may_restart(kinds, static, steps):
+    stage = Stage(kinds, static=static)
+    old = stage.holder()
+    stage.start()
+    stage.run(steps)
+
+    old.leave()
+    stage.members[stage.members.index(old)] = type(old)(stage, old.name, old.instance_id)
+    stage.run(20)
+
+    assert (ResetState.WRITTEN, AFTER) == (stage.finish().state, stage.positions())
+
+
+@each_kind
+@pytest.mark.parametrize("static", [False, True])
+def test_a_holder_that_does_not_respond_is_removed_after_30_seconds(kinds, static):
+    stage = Stage(kinds, static=static)
+    blocked = stage.holder()
+    stage.members.remove(blocked)
+    stage.start()
+
+    stage.run(29, 1)
+    assert (2, BEFORE) == (stage.house.groups.group("g").members, stage.offsets())
+    stage.run(2, 1)
+    assert 1 == stage.house.groups.group("g").members
+
+    [each] = stage.finish().partitions
+    assert (AFTER, blocked.name, True) == (
+        stage.offsets(),
+        each.former_holder.client_id,
+        each.is_former_holder_gone,
+    )
+
+
+def test_a_rebalance_that_is_already_waiting_for_a_member_ends_after_30_seconds():
+    stage = Stage(KINDS["eager"])
+    stage.members = [stage.members[0], Eager(stage, "c")]
+    stage.run(6)
+
+    stage.start()
+    stage.run(31, 1)
+
+    assert (ResetState.WRITTEN, AFTER) == (stage.finish().state, stage.positions())
+
+
+@pytest.mark.parametrize("kind", [Eager, Cooperative])
+@pytest.mark.parametrize("steps", [0, 4, 6, 8, 10])
+def test_the_group_may_be_upgraded(kind, steps):
+    stage = Stage((kind, kind))
+    stage.start()
+    stage.run(steps)
+
+    stage.members.insert(0, Modern(stage, "c"))
+    stage.run(20)
+
+    assert (ResetState.WRITTEN, AFTER) == (stage.finish().state, stage.positions())
+    assert "consumer" == stage.house.groups.group("g").kind
+
+
+@pytest.mark.parametrize("steps", [0, 2, 4, 6])
+def test_the_group_may_be_downgraded(steps):
+    stage = Stage(KINDS["mixed"])
+    assert stage.holder() is stage.members[0]
+    stage.start()
+    stage.run(steps)
+
+    stage.members.pop().leave()
+
+    assert (ResetState.WRITTEN, AFTER) == (stage.finish().state, stage.positions())
+    assert "classic" == stage.house.groups.group("g").kind
+
+
+@each_protocol
+def test_a_topic_that_is_deleted_and_created_again_cancels_the_reset(kinds):
+    stage = Stage(kinds)
+    stage.start()
+
+    stage.house.delete_topic("t")
+    stage.house.create("t", len(ALL))
+    stage.run(40)
+
+    status = stage.status()
+    assert (ResetState.CANCELLED, "the topic t was deleted") == (status.state, status.reason)
+    assert (ALL, {}) == (sorted(stage.positions()), stage.offsets())
+
+
+@each_protocol
+def test_a_group_that_loses_its_members_is_reset_and_can_be_deleted(kinds):
+    stage = Stage(kinds)
+    stage.start()
+    for member in stage.members:
+        member.leave()
+    stage.house.settle()
+
+    assert (ResetState.WRITTEN, AFTER) == (stage.status().state, stage.offsets())
+    assert {"g": E.NONE} == stage.house.delete("g")
+    assert ResetState.UNKNOWN == stage.status().state
+
+
+def test_an_assignment_that_cannot_be_decoded_cancels_the_reset():
+    stage = Stage(KINDS["eager"])
+    stage.start()
+    for member in stage.members:
+        member.assignment = lambda _: b"mine"
+
+    stage.run_until(lambda: stage.status().state != ResetState.REVOKING)
+    for member in stage.members:
+        del member.assignment
+
+    assert (ResetState.CANCELLED, BEFORE) == (stage.finish().state, stage.positions())
+
+
+@each_protocol
+def test_a_reset_that_is_unwritten_after_two_minutes_is_cancelled(kinds, monkeypatch):
+    monkeypatch.setattr("kbroker.groups.running_reset.revocation._TIMEOUT_MS", LONG_MS)
+    stage = Stage(kinds)
+    slow = stage.holder()
+    stage.start()
+    stage.members.remove(slow)
+
+    for _ in range(own.RESET_TIMEOUT_SECONDS // 20):
+        assert ResetState.REVOKING == stage.status().state
+        stage.run(1, 20)
+        if isinstance(slow, Modern):
+            slow.consumer.beat()
+    stage.members.append(slow)
+
+    assert (ResetState.CANCELLED, BEFORE) == (stage.finish().state, stage.positions())
+
+
+@each_protocol
+@pytest.mark.parametrize(("committed", "state"), [(ALL, "unconfirmed"), ([0, 1, 2], "cancelled")])
+def test_after_a_failed_write_every_partition_is_handed_out(kinds, committed, state, monkeypatch):
+    def refuse(*_):
+        raise KafkaError(E.NOT_ENOUGH_REPLICAS)
+
+    stage = Stage(kinds, committed=committed)
+    offsets = stage.house.groups.hosted("g").offsets
+    write = type(offsets)._write
+
+    def write_and_fail(*args):
+        write(*args)
+        monkeypatch.setattr(Partition, "append_own", refuse)
+
+    monkeypatch.setattr(type(offsets), "_write", write_and_fail)
+    stage.start(never_written=[3])
+    stage.run_until(lambda: stage.status().state != ResetState.REVOKING)
+    monkeypatch.undo()
+    stage.run(40)
+
+    assert (state, ALL, OLD) == (stage.status().state, sorted(stage.positions()), stage.positions()[0])
+
+
+# -- what the consumers do with the new offset
+
+
+def written_but_not_fetched(kinds):
+    stage = Stage(kinds)
+    stage.start()
+    stage.run_until(lambda: stage.status().state == ResetState.WRITTEN)
+    assert not stage.status().partitions[0].is_fetched
+    return stage
+
+
+def test_only_the_holders_fetch_counts():
+    stage = written_but_not_fetched(KINDS["eager"])
+    for member in stage.members:
+        member.take = lambda partitions: None
+    stage.run(10)
+    holder = stage.status().partitions[0].holder.client_id
+    other = "a" if holder == "b" else "b"
+
+    def is_counted(client_id, host, partitions):
+        run_now(stage.house.groups.fetching("g", partitions, Fetcher(None, -1, client_id, host)))
+        return stage.status().partitions[0].is_fetched
+
+    assert not is_counted("exporter", "/host", [("t", 0)])
+    assert not is_counted(other, "/host", [("t", 0)])
+    assert not is_counted(holder, "/elsewhere", [("t", 0)])
+    assert not is_counted(holder, "/host", None)
+    assert is_counted(holder, "/host", [("t", 0)])
+
+
+@each_protocol
+def test_a_commit_below_the_new_offset_is_accepted_and_reported(kinds):
+    stage = Stage(kinds)
+    stage.start()
+    stage.finish()
+
+    for offset in NEW, NEW + 1:
+        stage.holder().commit(0, offset)
+    [each] = stage.status().partitions
+    assert (NEW + 1, -1) == (each.first_commit, each.conflicting_commit)
+
+    assert [E.NONE] == stage.holder().commit(0, OLD)
+    [each] = stage.status().partitions
+    assert (OLD, stage.holder().id) == (each.conflicting_commit, each.conflicting_member.member_id)
+
+
+def test_a_commit_before_the_fetch_is_accepted_and_reported():
+    stage = written_but_not_fetched(KINDS["consumer"])
+
+    assert [E.NONE] == stage.members[0].commit(0, NEW + 1)
+
+    [each] = stage.finish().partitions
+    assert (False, NEW + 1) == (each.is_fetched, each.conflicting_commit)
+
+
+def commit_in_transaction(house, offset):
+    answers = []
+    offsets = (("t", 0, house.offset(offset)),)
+    permit = Permit(7, 0, house.get(GROUPS_TOPIC).new_guard(7))
+    house.groups.commit("g", Commit(answers.append, -1, "", None, offsets, permit))
+    house.settle()
+    assert [E.NONE] == [each.error for each in answers]
+
+
+def end_transaction(house, *, commit):
+    answers = []
+    house.groups.write_marker(0, EndMarker(7, 0, commit, 0, False), answers.append)
+    house.settle()
+    assert [E.NONE] == answers
+
+
+@each_protocol
+@pytest.mark.parametrize("reloads", [False, True])
+def test_a_reset_supersedes_pending_transactional_offsets(kinds, reloads):
+    stage = Stage(kinds)
+    commit_in_transaction(stage.house, OLD + 1)
+    stage.start()
+    stage.finish()
+
+    house = stage.house.again() if reloads else stage.house
+    end_transaction(house, commit=True)
+
+    assert NEW == house.committed("g")["t", 0] == house.again().committed("g")["t", 0]
+
+
+@pytest.mark.parametrize(("commit", "reported"), [(True, OLD), (False, -1)])
+def test_a_later_transaction_overwrites_the_reset_only_if_it_commits(commit, reported):
+    stage = Stage(KINDS["eager"])
+    stage.start()
+    stage.finish()
+
+    commit_in_transaction(stage.house, OLD)
+    assert -1 == stage.status().partitions[0].conflicting_commit
+    end_transaction(stage.house, commit=commit)
+
+    [each] = stage.status().partitions
+    assert (reported, None) == (each.conflicting_commit, each.conflicting_member)
