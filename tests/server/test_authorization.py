@@ -282,18 +282,19 @@ def test_resetting_a_running_group_needs_read_on_every_topic_that_it_names_or_ch
     stage.broker.create_topic("secret")
     running_member(stage, "t", "secret")
     start, status = own.ResetAction.START, own.ResetAction.STATUS
+    group, topic = allow("READ", "GROUP", "g"), allow("READ", "TOPIC", "t")
 
     assert ErrorCode.GROUP_AUTHORIZATION_FAILED == reset_running(stage.anne, start).error_code
-    set_acls(stage.admin, allow("READ", "GROUP", "g"))
+    set_acls(stage.admin, group)
     assert DENIED == reset_running(stage.anne, start).error_code
-    set_acls(stage.admin, allow("READ", "TOPIC", "t"))
+    set_acls(stage.admin, group, topic)
     for never_written in (), ("secret",):
         refused = reset_running(stage.anne, start, *never_written)
         assert (DENIED, False) == (refused.error_code, "secret" in repr(refused))
 
-    set_acls(stage.admin, allow("READ", "TOPIC", "secret"))
+    set_acls(stage.admin, group, topic, allow("READ", "TOPIC", "secret"))
     assert "revoking" == reset_running(stage.anne, start, "secret").state
-    set_acls(stage.admin, deny("READ", "TOPIC", "t"))
+    set_acls(stage.admin, group)
     hidden = reset_running(stage.anne, status)
     assert (DENIED, []) == (hidden.error_code, hidden.partitions)
 

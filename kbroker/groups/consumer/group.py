@@ -165,8 +165,10 @@ class ConsumerGroup:
     @property
     def has_released(self) -> bool:
         """Whether the members have given up the partitions of the current `Withhold`."""
-        withholding = self._state.roster.withholding
-        return withholding is not None and withholding.has_released(self._state)
+        roster, epoch = self._state.roster, self._state.target.epoch
+        return roster.withholding is not None and roster.withholding.has_released(
+            epoch, roster.holders.is_held
+        )
 
     def deletion_error(self) -> ErrorCode:
         """Return NONE if the group may be deleted, else the error."""

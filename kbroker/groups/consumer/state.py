@@ -249,7 +249,9 @@ class GroupState:
         self.roster.withholding = withholding
         self.members.rebalance_timeout_ms_max = inf if withholding is None else withholding.timeout_ms
         if withholding is not None:
-            withholding.begin(self, now)
+            withholding.begin(self.members, now)
+            self.advance_epoch(now)
+            withholding.epoch = self.target.group_epoch
 
     def awaits_target(self, member: Member) -> bool:
         """Return whether the member is about to get a new target assignment."""

@@ -10,17 +10,13 @@ The group epoch is raised, so the partitions return in a later member epoch, whi
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from kbroker.groups.consumer.events import Partitions
-from kbroker.groups.consumer.member import Current, Held, reconcile
+from kbroker.groups.consumer.member import Current, Held, Member, reconcile
 from kbroker.groups.events import Now
 from kbroker.groups.held import STATIC_LEAVE_EPOCH, owns_any, split
-from kbroker.groups.members import MemberState
+from kbroker.groups.members import Members, MemberState
 from kbroker.groups.target import Assignment
-
-if TYPE_CHECKING:
-    from kbroker.groups.consumer.state import GroupState
 
 
 class ConsumerWithholding:
@@ -28,12 +24,11 @@ class ConsumerWithholding:
 
     def __init__(self, partitions: Assignment, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the longest that the group waits for a member
+        self.epoch = 0  # the first epoch in which the partitions may be assigned again, which the group sets
         self._partitions = partitions
-        self._epoch = 0  # the first epoch in which the partitions may be assigned again
 
-    def begin(self, state: GroupState, now: Now) -> None:
-        """Start a rebalance, and the timeouts of the members that hold the partitions."""
-        members = state.members
+    def begin(self, members: Members[Member], now: Now) -> None:
+        """Request a rebalance, and start the timeouts of the members that hold the partitions."""
         for member in list(members.by_id.values()):
             current = member.current
             if not any(owns_any(self._partitions, held) for held in (current.assigned, current.revoking)):
@@ -45,13 +40,10 @@ class ConsumerWithholding:
             else:
                 members.rebalances.set(member.id, now.monotonic + self.timeout_ms / 1000)
         members.rebalance_for(None, "offsets are reset")
-        state.advance_epoch(now)
-        self._epoch = state.target.group_epoch
 
-    def has_released(self, state: GroupState) -> bool:
+    def has_released(self, target_epoch: int, is_held: Callable[[bytes, int], bool]) -> bool:
         """Return whether no member holds any of the partitions, and the next holder would get them in a new epoch."""
-        is_held = state.roster.holders.is_held
-        return state.target.epoch >= self._epoch and not any(
+        return target_epoch >= self.epoch and not any(
             is_held(topic_id, at) for topic_id, some in self._partitions.items() for at in some
         )
 
