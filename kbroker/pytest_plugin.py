@@ -33,6 +33,7 @@ _LEFT_BEHIND = f"created on the cluster in {BOOTSTRAP_VARIABLE}, and left there"
 _KEPT = "kept by reset(), because this test run did not create them"
 _OTHER_ADDRESS = "tests that passed using kafka_cluster, although kbroker_env points to kafka_broker"
 _EMPTY_RESTART = "restarted a broker without its data"
+_ISOLATION_PLUGIN = "kbroker-isolate"
 _SUMMARY_PLUGIN = "kbroker-left-behind"
 CHAOS_MARKER = "kafka_chaos"
 PORT_MAX = 65535
@@ -50,6 +51,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         f"allow --kbroker-apply to change resources that already exist in the {BOOTSTRAP_VARIABLE} cluster"
     )
     secure = "start the brokers of all fixtures with TLS, SCRAM and ACLs"
+    isolate = "show each test only the records that the kbroker_apply topics received since the test began"
     group = parser.getgroup("kbroker")
     group.addoption("--kbroker-port", metavar="PORT", help=port)
     group.addoption("--kbroker-env", metavar="NAME", action="append", help=variables)
@@ -57,6 +59,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--kbroker-apply", metavar="FILE", help=file)
     group.addoption("--kbroker-alter-existing", action="store_true", help=altering)
     group.addoption("--kbroker-secure", action="store_true", help=secure)
+    group.addoption("--kbroker-isolate", action="store_true", help=isolate)
+    parser.addini("kbroker_isolate", isolate, type="bool", default=False)
     parser.addini("kbroker_secure", secure, type="bool", default=False)
     parser.addini("kbroker_alter_existing", altering, type="bool", default=False)
     parser.addini("kbroker_registry_env", registry_variables, type="args")
@@ -101,23 +105,43 @@ def _variables(config: pytest.Config, options: Any, option: str) -> list[str]:
     return names
 
 
-def _apply(config: pytest.Config, options: Any, broker: Any, registry: Any = None) -> None:
-    """Apply the `kbroker_apply` files, if any. Paths in pytest's config file are relative to that file's directory."""
+def _applied_paths(config: pytest.Config, options: Any) -> list[str]:
+    """Return the `kbroker_apply` files. Paths in pytest's config file are relative to that file's directory."""
     if named := options.kbroker_apply:
         folder = config.invocation_params.dir
     elif named := config.getini("kbroker_apply"):
         folder = config.inipath.parent if config.inipath else config.rootpath
     else:
-        return
+        return []
     from kbroker.path_lists import paths_in
 
     values = named if isinstance(named, list) else [named]  # pyproject.toml may have a list
+    return [path for value in values for path in paths_in(value, str(folder))]
+
+
+def _apply(config: pytest.Config, options: Any, broker: Any, registry: Any = None) -> None:
+    """Apply the `kbroker_apply` files, if any."""
+    if not (options.kbroker_apply or config.getini("kbroker_apply")):
+        return
     try:
-        broker.apply(
-            [path for value in values for path in paths_in(value, str(folder))], schema_registry=registry
-        )
+        broker.apply(_applied_paths(config, options), schema_registry=registry)
     except ValueError as error:
         raise pytest.UsageError(f"kbroker_apply: {error}") from None
+
+
+def _isolation_plugin(config: pytest.Config, options: Any) -> Any:
+    """Return the plug-in of `kbroker_isolate`, and register it on first use. Return None if the option is not set."""
+    if not (options.kbroker_isolate or config.getini("kbroker_isolate")):
+        return None
+    if not (options.kbroker_apply or config.getini("kbroker_apply")):
+        raise pytest.UsageError(
+            "kbroker_isolate has no topics to isolate. Set `kbroker_apply` to a file that declares the topics."
+        )
+    if not config.pluginmanager.has_plugin(_ISOLATION_PLUGIN):
+        from kbroker.testing.isolation_plugin import IsolationPlugin
+
+        config.pluginmanager.register(IsolationPlugin(), _ISOLATION_PLUGIN)
+    return config.pluginmanager.get_plugin(_ISOLATION_PLUGIN)
 
 
 @contextmanager
@@ -156,6 +180,8 @@ def _start_broker(config: pytest.Config, options: Any) -> Any:
     broker = _start_empty_broker(config, options)
     try:
         _apply(config, options, broker)
+        if plugin := _isolation_plugin(config, options):
+            plugin.watch(broker, _applied_paths(config, options))
     except BaseException:
         broker.stop()
         raise
@@ -230,6 +256,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(_FaultCheck(), "kbroker-faults")
     config.pluginmanager.register(_AwaitCheck(), "kbroker-awaits")
     config.pluginmanager.register(_Summary(config), _SUMMARY_PLUGIN)
+    _isolation_plugin(config, config.option)
     # If a conftest.py loads this plug-in, `pytest_load_initial_conftests` was not called, so start the broker here.
     _start_early(config, config.option)
     config.addinivalue_line(
@@ -425,7 +452,7 @@ def kafka_schema_registry(kafka_broker: Any, pytestconfig: pytest.Config) -> Ite
     """A running `kbroker.testing.SchemaRegistry` that all tests share. Clients connect to its `url`.
 
     The registry stores its schemas on `kafka_broker`, and `reset()` deletes them. The fixture needs kbroker's
-    `registry` extra, and fails if `kbroker_secure` is set.
+    `registry` extra. While the registry runs, `produce` and `records` can encode and decode records with its schemas.
 
     Example::
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from kbroker.testing.contents import Contents, Stored, access_to, check_secure_options
 from kbroker.testing.folders import absolute, make_folder, remove_folder
+from kbroker.testing.isolation import Bookmark
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
 from kbroker.testing.provided_topics import ProvidedTopics
 from kbroker.testing.record import Record, in_partition
@@ -155,6 +156,8 @@ class Broker(Contents):
         if made and self._port and self._on_empty_restart is not None:
             self._on_empty_restart()
         self._port = self._running.address()[1]
+        if self._isolation is not None:
+            self._isolation.catch_up()
         return self
 
     def keep_address(self, on_empty_restart: Callable[[], None]) -> None:
@@ -333,25 +336,16 @@ class Broker(Contents):
         """Return the sorted names of all topics, except internal topics such as `__consumer_offsets`."""
         return self._serving().topics()
 
-    def records(
-        self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
+    def _records(
+        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
     ) -> list[Record]:
-        """Return all records of a topic that are visible to consumers now, ordered by partition and offset.
-
-        Args:
-            topic: The topic's name.
-            partition: The only partition to read. By default, all partitions are read.
-            isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
-
-        Raises:
-            KeyError: If the topic or partition does not exist. The `kafka_topic` fixture's topic counts as empty until
-                the first write creates it.
-            ValueError: If `isolation` is neither "read_uncommitted" nor "read_committed".
-        """
         if topic in self.provided_topics.expected and topic not in self.topics():
             return []
-        pages = self._serving().records(topic, partition, isolation)
+        pages = self._serving().records(topic, partition, isolation, since)
         return [record for index, page in pages for record in in_partition(index, page)]
+
+    def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
+        return self._serving().bookmarks(topics)
 
     def _access(self) -> ClientAccess:
         return access_to(self.bootstrap_servers, self._secrets)

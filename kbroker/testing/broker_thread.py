@@ -36,6 +36,7 @@ from kbroker.replication.partition import Partition
 from kbroker.server.call import Call
 from kbroker.server.handlers.topics import handle_create_topics, handle_delete_topics
 from kbroker.storage.files.disk import RealDisk
+from kbroker.testing.isolation import Bookmark, first_offset
 from kbroker.testing.messages import CALL_SECONDS_MAX
 from kbroker.testing.text import NOT_RUNNING, raise_if_refused
 from kbroker.turn import Turn
@@ -228,14 +229,14 @@ class BrokerThread:
         return self.call(lambda node: sorted(node.cluster.state.topics.keys() - INTERNAL_TOPICS))  # type: ignore[no-any-return]
 
     def records(
-        self, topic: str, partition: int | None, isolation: str
+        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
     ) -> Iterator[tuple[int, list[Record]]]:
         """Yield the records visible to consumers, as (partition, records) chunks.
 
         Raises KeyError if the topic or partition does not exist.
         """
         decided = level_of(isolation) == READ_COMMITTED
-        spans = self.call(lambda node: _readable(node, topic, partition, decided=decided))
+        spans = self.call(lambda node: _readable(node, topic, partition, since, decided=decided))
         for there, offset, end in spans:
             while offset < end:
                 part = self.call(partial(_loaded_part, partition=there, offset=offset, decided=decided))
@@ -251,6 +252,19 @@ class BrokerThread:
                     following = batch.next_offset
                 offset = following
                 yield there.tp.partition, page
+
+    def bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
+        """Return the id and the end offsets of each of these topics that exists."""
+
+        def read(node: Node) -> dict[str, Bookmark]:
+            return {
+                name: (there.id.hex, [end for _, _, end in _readable(node, name, None, None, decided=False)])
+                for name in topics
+                if (there := node.cluster.state.topics.get(name)) is not None
+            }
+
+        found: dict[str, Bookmark] = self.call(read)
+        return found
 
     def append(self, topic: str, records: list[Any], partition: int | None, partitioner: str) -> Stored:
         """Produce records that share one key. Raises KeyError if the topic or partition does not exist."""
@@ -293,10 +307,13 @@ class BrokerThread:
         return InsideClient(self.address()[0], self.call, _Test(self._node.endpoints[0].listener))
 
 
-def _readable(node: Node, topic: str, only: int | None, *, decided: bool) -> list[tuple[Partition, int, int]]:
-    """Return each partition of a topic, or partition `only`, with its log start offset and its readable end offset.
+def _readable(
+    node: Node, topic: str, only: int | None, since: Bookmark | None, *, decided: bool
+) -> list[tuple[Partition, int, int]]:
+    """Return each partition of a topic, or partition `only`, with the offsets at which reading starts and ends.
 
-    The end is the last stable offset if `decided` is set, and the high watermark otherwise.
+    Reading starts at the bookmark `since`, if it applies. The end is the last stable offset if `decided` is set,
+    and the high watermark otherwise.
     """
     there = node.cluster.state.topics.get(topic)
     if there is None:
@@ -307,7 +324,7 @@ def _readable(node: Node, topic: str, only: int | None, *, decided: bool) -> lis
         if partition is None:
             raise KeyError(f"topic {topic!r} has no partition {index}")
         end = partition.last_stable_offset if decided else partition.high_watermark
-        found.append((partition, partition.start, end))
+        found.append((partition, max(partition.start, first_offset(since, there.id.hex, index)), end))
     return found
 
 

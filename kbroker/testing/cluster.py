@@ -28,6 +28,7 @@ from kbroker.testing.cluster_broker import ClusterBroker
 from kbroker.testing.contents import Address, Contents, Stored, access_to, check_secure_options
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
 from kbroker.testing.folders import make_folder, remove_folder
+from kbroker.testing.isolation import Bookmark
 from kbroker.testing.provided_topics import ProvidedTopics
 from kbroker.testing.record import Record
 from kbroker.testing.text import config_name, raise_if_refused
@@ -428,27 +429,19 @@ class Cluster(Contents):
         with self._client_of(self[self.controller()]) as client:
             return client.topics()
 
-    def records(
-        self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
+    def _records(
+        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
     ) -> list[Record]:
-        """Return all records of a topic that are visible to consumers now, ordered by partition and offset.
-
-        Args:
-            topic: The topic's name.
-            partition: The only partition to read. By default, all partitions are read.
-            isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
-
-        Raises:
-            KeyError: If the topic or partition does not exist. The `kafka_topic` fixture's topic counts as empty until
-                the first write creates it.
-            ValueError: If `isolation` is neither "read_uncommitted" nor "read_committed".
-        """
         if any(view.topics[0].partitions for view in self._views([topic])):
             with self._client_for(topic, partition, exists=True) as client:
-                return client.records(topic, partition, isolation=isolation)
+                return client._records(topic, partition, isolation, since)
         if topic in self.provided_topics.expected:
             return []
         raise KeyError(f"there is no topic {topic!r}")
+
+    def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
+        with self._client_of(self[self.controller()]) as client:
+            return client._bookmarks(topics)
 
     def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
         with self._client_for(topic, partition) as client:

@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import posix
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.testing.folders import absolute
+from kbroker.testing.isolation import Bookmark, Isolation
 from kbroker.testing.provided_topics import AS_CONFIGURED
-from kbroker.testing.record import Record, in_partition
+from kbroker.testing.record import Headers, Record, in_partition
 from kbroker.testing.text import config_text
 
 if TYPE_CHECKING:
@@ -69,6 +70,7 @@ class Contents(ABC):
     """The base class with the methods that `Broker`, `Cluster` and `ExternalBroker` have in common."""
 
     secure = False  # whether the broker or cluster was created with `secure=True`
+    _isolation: Isolation | None = None  # set by `kbroker_isolate`
     # The topic, partition and offset of the last record from `produce`, for the message of a failed wait.
     _produced: tuple[str, int, int] | None = None
 
@@ -82,9 +84,12 @@ class Contents(ABC):
     def topics(self) -> list[str]: ...
 
     @abstractmethod
-    def records(
-        self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
+    def _records(
+        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
     ) -> list[Record]: ...
+
+    @abstractmethod
+    def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]: ...
 
     @abstractmethod
     def _append(
@@ -225,12 +230,14 @@ class Contents(ABC):
     def produce(
         self,
         topic: str,
-        *values: Text,
-        key: Text = None,
+        *values: Any,
+        key: Any = None,
         headers: Mapping[str, Text] | Iterable[tuple[str, Text]] | None = None,
         partition: int | None = None,
         timestamp: int | None = None,
         partitioner: str = "murmur2",
+        value_schema: str | int | None = None,
+        key_schema: str | int | None = None,
     ) -> list[Record]:
         """Write one record for each value, and return the records once consumers can read them.
 
@@ -247,11 +254,16 @@ class Contents(ABC):
             timestamp: The timestamp of every record, in milliseconds since the epoch. The default is the current time.
             partitioner: The hash that maps the key to a partition. "murmur2" matches the Java client, kafka-python and
                 aiokafka, and "crc32" matches confluent-kafka and librdkafka.
+            value_schema: The schema in the test's registry that encodes the values, which may then be dicts or other
+                JSON data. Pass a subject such as "orders-value", "orders-value@2" for a version, or a schema id.
+            key_schema: The schema that encodes the key, in the same form.
 
         Raises:
-            TypeError: If no value is passed, if a key, value or header value is not bytes, str or `None`, or if
-                `headers` is malformed.
-            ValueError: If `partitioner` is unknown, or if `partition` or `timestamp` is not a non-negative integer.
+            TypeError: If no value is passed, if a header value or a key or value without a schema is not bytes, str or
+                `None`, or if `headers` is malformed.
+            ValueError: If `partitioner` is unknown, if `partition` or `timestamp` is not a non-negative integer, or if a
+                schema does not exist or does not match its key or value. Nothing is written.
+            RuntimeError: If a schema is passed, but no schema registry is running.
             KeyError: If the topic does not have `partition`.
             KafkaError: If the broker rejects the topic's name or a record, for example because the record is too large.
 
@@ -270,12 +282,10 @@ class Contents(ABC):
         for name, number in (("partition", partition), ("timestamp", timestamp)):
             if number is not None:
                 _check_number(name, number)
-        time, key, pairs = (
-            NOW if timestamp is None else timestamp,
-            _bytes_of("key", key),
-            _headers_of(headers),
-        )
-        records = [Record(-1, time, key, _bytes_of("value", value), pairs) for value in values]
+        time = NOW if timestamp is None else timestamp
+        [(key, pairs)] = self._encoded(topic, "key", key_schema, [key], _headers_of(headers))
+        encoded = self._encoded(topic, "value", value_schema, values, pairs)
+        records = [Record(-1, time, key, value, own) for value, own in encoded]
         try:
             index, places = self._append(topic, records, partition, partitioner)
         except KeyError:
@@ -286,8 +296,57 @@ class Contents(ABC):
         self._produced = topic, index, places[-1][0]
         placed = zip(places, records, strict=True)
         return in_partition(
-            index, [Record(offset, at, key, each.value, pairs) for (offset, at), each in placed]
+            index, [Record(offset, at, key, each.value, each.headers) for (offset, at), each in placed]
         )
+
+    def _encoded(
+        self, topic: str, part: str, schema: str | int | None, values: Sequence[Any], headers: Headers
+    ) -> list[tuple[bytes | None, Headers]]:
+        """Return the bytes of each "key" or "value" (`part`), with the headers of its record."""
+        if schema is None:
+            return [(_bytes_of(part, value), headers) for value in values]
+        from kbroker.testing import schema_records
+
+        return schema_records.encoded(self._access().servers, topic, part, schema, values, headers)
+
+    def records(
+        self,
+        topic: str,
+        partition: int | None = None,
+        *,
+        isolation: str = "read_uncommitted",
+        decode: bool = False,
+    ) -> list[Record]:
+        """Return all records of a topic that are visible to consumers now, ordered by partition and offset.
+
+        With `kbroker_isolate`, records that were written before the test began are omitted.
+
+        Args:
+            topic: The topic's name.
+            partition: The only partition to read. By default, all partitions are read.
+            isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
+            decode: Whether to decode the keys and values that have a schema id, with the test's registry. They become
+                dicts or other JSON data, and all other keys and values remain bytes.
+
+        Raises:
+            KeyError: If the topic or partition does not exist. The `kafka_topic` fixture's topic counts as empty until
+                the first write creates it.
+            ValueError: If `isolation` is neither "read_uncommitted" nor "read_committed", or a value cannot be decoded.
+            RuntimeError: If `decode` is set, but no schema registry is running.
+        """
+        since = self._isolation.bookmark_of(topic) if self._isolation else None
+        found = self._records(topic, partition, isolation, since)
+        return self._decoded(topic, found) if decode else found
+
+    def _decoded(self, topic: str, records: list[Record]) -> list[Record]:
+        from kbroker.testing import schema_records
+
+        return schema_records.decoded(self._access().servers, topic, records)
+
+    def _isolate(self, topics: list[str]) -> Isolation:
+        """Return the object with which `kbroker_isolate` hides the earlier records of these topics."""
+        self._isolation = Isolation(topics, self._bookmarks)
+        return self._isolation
 
     def _create_unless_there(self, topic: str) -> None:
         try:
@@ -304,6 +363,7 @@ class Contents(ABC):
         partition: int | None = None,
         isolation: str = "read_uncommitted",
         timeout: float = WAIT_SECONDS,
+        decode: bool = False,
     ) -> list[Record]:
         """Wait until a topic has at least `count` records, and return all of its records, as `records` does.
 
@@ -315,6 +375,7 @@ class Contents(ABC):
             partition: The only partition to read. By default, all partitions are read.
             isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
             timeout: The maximum time to wait, in seconds.
+            decode: Whether to decode keys and values with the test's registry, as in `records`.
 
         Raises:
             TimeoutError: If there are too few records after `timeout`. The message shows the last records found, the
@@ -336,10 +397,12 @@ class Contents(ABC):
             return len(found) >= count
 
         if poll(has_enough, timeout):
-            return found
+            return self._decoded(topic, found) if decode else found
         place = repr(topic) if partition is None else f"partition {partition} of {topic!r}"
         seen = f"{missing}; the topics are {self.topics()[:20]}" if missing else _summary(found)
         waited = f"waited {timeout:g} s for {count} record{'s' * (count != 1)} in {place}: {seen}"
+        if self._isolation and (since := self._isolation.bookmark_of(topic)) and any(since[1]):
+            waited += "\nkbroker_isolate hides the records that were written before this test began."
         raise self._timed_out("wait_for_records", waited, topic)
 
     def wait_for_consumer(
@@ -514,8 +577,9 @@ def _bytes_of(what: str, given: Any) -> bytes | None:
     if isinstance(given, bytes | bytearray | memoryview):
         return bytes(given)
     several = ", and pass several as produce(topic, *values)" if what == "value" else ""
+    schema = f". To encode it with the schema registry, pass `{what}_schema`" * (what in ("key", "value"))
     raise TypeError(
-        f"a {what} is bytes, str or None, not {type(given).__name__}: serialize it first{several}"
+        f"a {what} is bytes, str or None, not {type(given).__name__}: serialize it first{several}{schema}"
     )
 
 

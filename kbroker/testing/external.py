@@ -38,6 +38,7 @@ from kbroker.protocol.messages.topics import (
 from kbroker.protocol.records import decode_records
 from kbroker.protocol.wire import Message
 from kbroker.testing.contents import NOW, Address, Contents, Leaders, Stored, access_to
+from kbroker.testing.isolation import Bookmark, first_offset
 from kbroker.testing.ownership import TEST_REGISTRY_PREFIX, Ownership
 from kbroker.testing.record import Record, in_partition
 from kbroker.testing.text import NO_COORDINATOR_YET, NOT_THERE, PASSING, config_text, raise_if_refused
@@ -202,26 +203,46 @@ class ExternalBroker(Contents):
         """Return the sorted names of all non-internal topics, including the topics that other clients created."""
         return sorted(topic.name or "" for topic in self._metadata(None).topics if not topic.is_internal)
 
-    def records(
-        self, topic: str, partition: int | None = None, *, isolation: str = "read_uncommitted"
+    def _records(
+        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
     ) -> list[Record]:
-        """Return all records of a topic that are visible to consumers now, ordered by partition and offset.
-
-        Args:
-            topic: The topic's name.
-            partition: The only partition to read. By default, all partitions are read.
-            isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
-
-        Raises:
-            KeyError: If the topic or partition does not exist.
-            ValueError: If `isolation` is neither "read_uncommitted" nor "read_committed".
-        """
         level = level_of(isolation)
         leaders = self._leaders(topic, partition)
         found: list[Record] = []
+        topic_id = bytes(self._metadata_with_ids([topic]).topics[0].topic_id).hex() if since else ""
         for index in _chosen(topic, partition, leaders):
-            found += self._read(topic, index, leaders, level)
+            found += self._read(topic, index, leaders, level, first_offset(since, topic_id, index))
         return found
+
+    def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
+        def look() -> dict[str, Bookmark]:
+            """Send one ListOffsets request to each leader, because this runs before every test."""
+            view = self._metadata_with_ids(topics)
+            brokers = {broker.node_id: (broker.host, broker.port) for broker in view.brokers}
+            found: dict[str, Bookmark] = {}
+            asked: dict[Address, dict[str, list[ListOffsetsPartition]]] = {}
+            for topic in view.topics:
+                if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                    continue
+                raise_if_refused(topic)
+                name = topic.name or ""
+                found[name] = bytes(topic.topic_id).hex(), [0] * len(topic.partitions)
+                for part in topic.partitions:
+                    if part.leader_id not in brokers:
+                        raise NotYet(f"partition {part.partition_index} of {name} has no leader")
+                    end = ListOffsetsPartition(partition_index=part.partition_index, timestamp=LATEST)
+                    asked.setdefault(brokers[part.leader_id], {}).setdefault(name, []).append(end)
+            for at, ends in asked.items():
+                listed = [ListOffsetsTopic(name=name, partitions=parts) for name, parts in ends.items()]
+                for each in (
+                    self._wire(at).ask(ListOffsetsRequest(replica_id=-1, topics=listed), LIST_OFFSETS).topics
+                ):
+                    for result in each.partitions:
+                        raise_if_refused(result)
+                        found[each.name][1][result.partition_index] = result.offset
+            return found
+
+        return until(look)
 
     def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
         from kbroker.testing import seeding  # imported lazily, because it loads asyncio
@@ -306,9 +327,7 @@ class ExternalBroker(Contents):
         """
         if not names:
             return
-        served = self._any_wire().ask(ApiVersionsRequest(), API_VERSIONS).api_keys
-        newest = next(each.max_version for each in served if each.api_key == MetadataRequest.API_KEY)
-        for topic in self._metadata(names, min(newest, METADATA_WITH_IDS)).topics:
+        for topic in self._metadata_with_ids(names).topics:
             if not topic.error_code:
                 self._created.compare_topic(topic.name or "", bytes(topic.topic_id))
             elif topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -358,8 +377,8 @@ class ExternalBroker(Contents):
         self._created.keep_topics(lambda name: name not in names)
         until(partial(self._see_gone, names))
 
-    def _read(self, topic: str, index: int, leaders: Leaders, level: int) -> list[Record]:
-        offset = self._offset(topic, index, EARLIEST, leaders, level)
+    def _read(self, topic: str, index: int, leaders: Leaders, level: int, first: int) -> list[Record]:
+        offset = max(first, self._offset(topic, index, EARLIEST, leaders, level))
         end = self._offset(topic, index, LATEST, leaders, level)
         return in_partition(index, self._scan(topic, index, leaders, offset, end, level))
 
@@ -412,6 +431,12 @@ class ExternalBroker(Contents):
         answer = self._any_wire().ask(request, version)
         assert isinstance(answer, MetadataResponse)
         return answer
+
+    def _metadata_with_ids(self, names: list[str]) -> MetadataResponse:
+        """Return the topics' metadata with their ids, which are all zero before Kafka 2.8."""
+        served = self._any_wire().ask(ApiVersionsRequest(), API_VERSIONS).api_keys
+        newest = next(each.max_version for each in served if each.api_key == MetadataRequest.API_KEY)
+        return self._metadata(names, min(newest, METADATA_WITH_IDS))
 
     def _see_led(self, name: str, partitions: int) -> None:
         """Raise NotYet unless `partitions` partitions of the topic have a leader. A negative count means all of them."""

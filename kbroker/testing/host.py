@@ -237,6 +237,7 @@ CALLS = frozenset(
         "create_topic",
         "delete_topics",
         "topics",
+        "bookmarks",
         "committed",
         "lag",
         "check_groups",

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from kbroker.protocol import record
+
+Headers = tuple[tuple[str, bytes | None], ...]
 
 
 class Record(record.Record):
     """A Kafka record, as the named tuple `(offset, timestamp, key, value, headers)` with an extra `partition` attribute.
 
-    `timestamp` is in milliseconds since the epoch. `key` and `value` are bytes or `None`, and `headers` contains (name,
-    value) pairs. `partition` is not an item of the tuple, so unpacking and `==` ignore it. This keeps existing tests
-    working that unpack or compare five items.
+    `timestamp` is in milliseconds since the epoch. `key` and `value` are bytes or `None` unless they were decoded, and
+    `headers` contains (name, value) pairs. `partition` is not an item of the tuple, so unpacking and `==` ignore it. This
+    keeps existing tests working that unpack or compare five items.
     """
+
+    if TYPE_CHECKING:  # `decode=True` returns any JSON data
+        key: Any
+        value: Any
 
     partition: int | None = None  # None if the record did not come from a broker
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import itertools
 import posix
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
-from kbroker.errors import StartError
 from kbroker.testing.messages import REGISTRY
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
 
@@ -28,6 +28,7 @@ class SchemaRegistry:
 
     Args:
         kafka: The `Broker`, `Cluster`, `ExternalBroker` or `host:port` address of the cluster that stores the schemas.
+            On a secured broker or cluster, the registry logs in as `admin`. Its own clients need no login.
         port: The port to listen on at 127.0.0.1. 0 selects a free port.
         topic: The topic that stores the schemas. The topic is kept after `stop`.
 
@@ -56,17 +57,11 @@ class SchemaRegistry:
         """Start the registry unless it is running, and return `self`. After `stop`, it starts on the same port again.
 
         Raises:
-            StartError: If the port is in use, the cluster cannot be reached, or the broker was created with
-                `secure=True`.
+            StartError: If the port is in use, or the cluster cannot be reached.
             RuntimeError: If `kafka` is a `Broker` that is not running.
         """
         if self._owner and not (self._process and self._process.ended):
             return self
-        if getattr(self._kafka, "secure", False):
-            raise StartError(
-                "The test schema registry does not support secured brokers. "
-                "Run this test without `kbroker_secure`, or start the registry on a broker with `secure=False`."
-            )
         if can_start():
             self._process = own_process()
         else:
@@ -74,7 +69,7 @@ class SchemaRegistry:
 
             self._here = RegistryThread()
         servers = self._kafka if isinstance(self._kafka, str) else self._kafka.bootstrap_servers
-        self._port = self._ask("start", servers, self._port, self.topic)
+        self._port = self._ask("start", servers, self._port, self.topic, _login_for(self._kafka))
         self._owner = posix.getpid()
         _running[self] = servers
         return self
@@ -124,6 +119,34 @@ class SchemaRegistry:
 
     async def __aexit__(self, *_: object) -> None:
         self.stop()
+
+
+def _login_for(kafka: Any) -> list[str] | None:
+    """Return the CA file, SASL mechanism, user and password for a secured broker or cluster, and otherwise None."""
+    if not getattr(kafka, "secure", False):
+        return None
+    access = kafka._access()
+    return [access.ca_file, access.login.mechanism, access.login.user, access.login.password]
+
+
+def registry_for(servers: Sequence[str]) -> SchemaRegistry:
+    """Return the registry that encodes and decodes a broker's records. Raises RuntimeError if there is none.
+
+    This is the newest registry that stores its schemas on the broker, or else the only registry that is running.
+    """
+    running = dict(_running)
+    own = [each for each, used in running.items() if not set(used.split(",")).isdisjoint(servers)]
+    if own or len(running) == 1:
+        return (own or list(running))[-1]
+    if running:
+        raise RuntimeError(
+            "Several schema registries are running, and none of them uses this broker. "
+            "Start one with `SchemaRegistry(broker)`."
+        )
+    raise RuntimeError(
+        "No schema registry is running. "
+        "Add the `kafka_schema_registry` fixture to the test, or start one with `SchemaRegistry(broker)`."
+    )
 
 
 def expect_reset(bootstrap_servers: str) -> None:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import threading
 from concurrent.futures import Future
-from typing import NamedTuple
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kbroker.bootstrap import parse_servers
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
+from kbroker.client.sasl import Credentials
 from kbroker.client.settings import ClientSettings
 from kbroker.errors import KafkaError, StartError
 from kbroker.registry.changes import delete_everything
@@ -19,6 +21,9 @@ from kbroker.registry.site import Site
 from kbroker.registry.store import Store
 from kbroker.testing.messages import CALL_SECONDS_MAX
 from kbroker.web.listening import LOOPBACK, listen
+
+if TYPE_CHECKING:
+    from kbroker.testing.registry_codecs import RegistryCodecs
 
 
 class _Running(NamedTuple):
@@ -34,10 +39,20 @@ class RegistryThread:
 
     def __init__(self) -> None:
         self._running: _Running | None = None
+        self._codecs: RegistryCodecs | None = None  # created on first use, in the registry's event loop
 
-    def start(self, servers: str, port: int, topic: str) -> int:
-        """Start the registry, wait until it accepts requests, and return its port."""
+    def start(self, servers: str, port: int, topic: str, login: list[str] | None) -> int:
+        """Start the registry, wait until it accepts requests, and return its port.
+
+        For secured brokers, `login` has the CA file, the SASL mechanism, the user and the password.
+        """
         settings = ClientSettings(tuple(Address(*each) for each in parse_servers(servers).addresses))
+        if login is not None:
+            ca_file, mechanism, user, password = login
+            trust = {"ssl.truststore.type": "PEM", "ssl.truststore.location": ca_file}
+            settings = replace(
+                settings, tls=True, ssl_options=trust, sasl=Credentials(mechanism, user, password)
+            )
         started: Future[_Running] = Future()
         serve = _serve(settings, port, topic, started)
         threading.Thread(target=asyncio.run, args=(serve,), name="registry", daemon=True).start()
@@ -54,6 +69,9 @@ class RegistryThread:
         """Stop the registry, and return when its port is free."""
         running, self._running = self._running, None
         if running is not None:
+            codecs, self._codecs = self._codecs, None
+            if codecs is not None:
+                running.loop.call_soon_threadsafe(codecs.close)
             running.loop.call_soon_threadsafe(running.stopping.set)
             running.thread.join(CALL_SECONDS_MAX)
 
@@ -70,6 +88,22 @@ class RegistryThread:
             asyncio.run_coroutine_threadsafe(delete(), self._running.loop).result(CALL_SECONDS_MAX)
         except Refusal as refusal:
             raise RuntimeError(refusal.message) from None
+
+    def use_codecs(self, method: str, *arguments: Any) -> Any:
+        """Run the method "encode" or "decode" of `RegistryCodecs`, and return its result."""
+        from kbroker.testing.registry_codecs import RegistryCodecs
+
+        assert self._running is not None
+        port = self._running.port
+
+        async def use() -> Any:
+            self._codecs = self._codecs or RegistryCodecs(f"http://{LOOPBACK}:{port}")
+            return await getattr(self._codecs, method)(*arguments)
+
+        try:
+            return asyncio.run_coroutine_threadsafe(use(), self._running.loop).result(CALL_SECONDS_MAX)
+        except TimeoutError:
+            raise TimeoutError(f"could not {method} the records within {CALL_SECONDS_MAX:.0f} s") from None
 
     def expect_deletion(self) -> None:
         """Make the registry discard its schemas when its topic is deleted, instead of writing them back."""

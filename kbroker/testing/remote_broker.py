@@ -10,6 +10,7 @@ from typing import Any
 from kbroker.errors import DiskFailed
 from kbroker.protocol.record import Record
 from kbroker.testing.contents import Stored
+from kbroker.testing.isolation import Bookmark
 from kbroker.testing.messages import pack_records, unpack_records
 from kbroker.testing.process import BrokerProcess, Gone
 
@@ -69,7 +70,9 @@ class RemoteBroker:
         found: list[str] = self._process.ask("topics", self._name)
         return found
 
-    def records(self, topic: str, partition: int | None, isolation: str) -> list[tuple[int, list[Record]]]:
+    def records(
+        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
+    ) -> list[tuple[int, list[Record]]]:
         """Return the records visible to consumers, as (partition, records) chunks.
 
         Raises KeyError if the topic or partition does not exist.
@@ -81,9 +84,15 @@ class RemoteBroker:
             topic,
             partition,
             isolation,
+            since,
             part=lambda page, blob: pages.append((page[0], unpack_records(page[1], blob))),
         )
         return pages
+
+    def bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
+        """Return the id and the end offsets of each of these topics that exists."""
+        found: dict[str, Bookmark] = self._process.ask("bookmarks", self._name, topics)
+        return found
 
     def append(
         self, topic: str, records: Iterable[Record], partition: int | None, partitioner: str

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kbroker.protocol.messages.metadata import MetadataRequest
-from kbroker.testing import Broker, Cluster, SchemaRegistry, StartError
+from kbroker.testing import Broker, Cluster, StartError
 from kbroker.testing.external import METADATA, Wire
 from tests.support.clients import imported
 from tests.support.python_runs import run
@@ -78,8 +78,6 @@ def test_unsupported_combinations_are_refused():
     for kind in (Broker, Cluster):
         with pytest.raises(ValueError, match="listeners cannot be changed"):
             kind(secure=True, listeners="PLAINTEXT://127.0.0.1:0").start()
-    with pytest.raises(StartError, match="does not support secured brokers"):
-        SchemaRegistry(Broker(secure=True)).start()
     with pytest.raises(ValueError, match="Unknown client 'java'"):
         Broker().client_config("java")
 

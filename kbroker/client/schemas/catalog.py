@@ -102,6 +102,10 @@ class Catalog:
         """
         return Lookup(self, explain, seconds, is_strict)
 
+    def forget_failures(self) -> None:
+        """Make the next lookup of each missing schema query the registry again."""
+        self._failures.clear()
+
     def kept(self, wanted: Wanted) -> Known | ClientError | None:
         """Return the cached schema or recent failure for an id, or None, without querying the registry."""
         if wanted in self._known:
