@@ -166,7 +166,7 @@ def _judge(reported: ResetPartition, previewed: Move) -> PartitionOutcome:
             if reported.first_commit >= 0
             else "not committed a later offset yet"
         )
-    if old != previewed.old:
+    if old not in (None, previewed.old):
         text += f". The group had committed {old} before the write, so the reset {effect_of_move(old, new)}"
     if reported.is_former_holder_gone and _is_known(reported.former_holder):
         text += (

@@ -248,6 +248,7 @@ def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, 
     assert {"kbroker-cli"} == {part["client"] for part in told["partitions"]}
     refused = cli("group", "reset-offsets", group, "--topic", filled, "--to", "end", "--execute", code=1)
     why = f"group {group} has a member (Stable). Stop its consumers first"
+    why += ", or add --running to reset it while they run"
     assert f"Error: {why}\n" == refused.err
     planned = cli("group", "reset-offsets", group, "--topic", filled, "--to", "end")
     assert f"nothing has been changed, and the reset cannot be executed now: {why}\n" == planned.err

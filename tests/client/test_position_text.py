@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from kbroker.client.position_text import parse
+from kbroker.client.position_text import parse, text_of
 from kbroker.client.positions import BEGINNING, END, Position
 
 NOW = 1_700_000_000_000
@@ -123,3 +123,8 @@ def test_a_time_is_the_same_in_whatever_unit_a_clock_counts(seconds):
     assert {Position(time_ms=seconds * 1000)} == {
         parse(f"@{seconds}{digits}", NOW) for digits in ("", "000", "000000", "000000000", ".0")
     }
+
+
+@pytest.mark.parametrize("text", ["beginning", "end", "0", "8", "-0", "-2", "15m", "@5", "@1700000000.007"])
+def test_the_text_of_a_position_means_the_same_position_later(text):
+    assert parse(text, NOW) == parse(text_of(parse(text, NOW)), NOW + 60_000)
