@@ -11,15 +11,15 @@ the only evidence left, and the outcome claims no more than they show.
 from __future__ import annotations
 
 import time
+from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple, TypeGuard
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import RETRY_SECONDS_MAX, Cluster
-from kbroker.client.errors import ClientError
+from kbroker.client.errors import ClientError, raise_error
 from kbroker.client.groups import committed, describe_group
 from kbroker.client.resets import effect_of_move
-from kbroker.client.running_resets import Move, Started, ask_coordinator
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import (
     RESET_RESPONSE_SECONDS,
@@ -27,6 +27,7 @@ from kbroker.protocol.messages.own import (
     ResetMember,
     ResetPartition,
     ResetRunningGroupRequest,
+    ResetRunningGroupResponse,
     ResetState,
 )
 from kbroker.sizes import counted
@@ -38,7 +39,7 @@ COMMIT_SECONDS = 10.0
 
 
 class Result(StrEnum):
-    """What is known about the reset of one partition."""
+    """The known result of the reset in one partition."""
 
     VERIFIED = "verified"
     UNWRITTEN = "unwritten"  # the new offset is not in effect
@@ -74,6 +75,28 @@ class Outcome(NamedTuple):
         return all(each.result is Result.UNWRITTEN for each in self.partitions.values())
 
 
+class Move(NamedTuple):
+    """The previewed move in one partition."""
+
+    old: int | None
+    new: int
+
+
+@dataclass(slots=True)
+class Started:
+    """A reset that was sent to the coordinator, and what `outcome_of` has seen of it so far."""
+
+    group: str
+    id: str
+    moves: dict[Place, Move]
+    # The coordinator's last report after the write. A new coordinator knows nothing about the reset.
+    written: list[ResetPartition] = field(default_factory=list)
+    # The monotonic time at which the write, or the latest fetch of a new offset, was first seen.
+    advanced_at: float = field(default_factory=time.monotonic)
+    silent_since: float | None = None  # the monotonic time since which every poll has failed
+    final: Outcome | None = None
+
+
 async def outcome_of(cluster: Cluster, started: Started) -> Outcome:
     """Ask the coordinator once, without waiting for the reset. Call this function again until the outcome is final."""
     if started.final is not None:
@@ -94,6 +117,18 @@ async def outcome_of(cluster: Cluster, started: Started) -> Outcome:
     if outcome.is_final:
         started.final = outcome
     return outcome
+
+
+async def ask_coordinator(
+    cluster: Cluster, request: ResetRunningGroupRequest
+) -> ResetRunningGroupResponse | None:
+    """Send the request once. Return None if the coordinator is Apache Kafka or an older version of kbroker."""
+    coordinator = await cluster.coordinator(request.group_id)
+    if not coordinator.offers(ResetRunningGroupRequest):
+        return None
+    response: ResetRunningGroupResponse = await coordinator.ask(request)
+    raise_error(response)
+    return response
 
 
 async def _poll(cluster: Cluster, started: Started) -> Outcome:

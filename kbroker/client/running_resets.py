@@ -13,17 +13,15 @@ at its `auto.offset.reset`, which by default skips the unread records. So each s
 
 from __future__ import annotations
 
-import time
 import uuid
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, Disconnected, raise_error
+from kbroker.client.errors import ClientError, Disconnected
 from kbroker.client.partial_changes import listed_places
 from kbroker.client.positions import END, Position, offsets_of
+from kbroker.client.reset_outcomes import Move, Started, ask_coordinator
 from kbroker.client.resets import Reset, effect_of_move
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import (
@@ -31,15 +29,11 @@ from kbroker.protocol.messages.own import (
     RESET_RESPONSE_SECONDS,
     ResetAction,
     ResetOffset,
-    ResetPartition,
     ResetPlace,
     ResetRunningGroupRequest,
     ResetRunningGroupResponse,
     ResetState,
 )
-
-if TYPE_CHECKING:
-    from kbroker.client.reset_outcomes import Outcome
 
 REBALANCES = (
     "the reset rebalances the running group, and a member that does not respond within "
@@ -50,28 +44,6 @@ _REFUSALS = (ResetState.UNSUPPORTED, ResetState.BUSY, ResetState.UNCOMMITTED, Re
 
 class OutdatedPreview(ClientError):
     """The group has changed in a way that the preview did not show, so the reset was not started."""
-
-
-class Move(NamedTuple):
-    """The previewed move in one partition."""
-
-    old: int | None
-    new: int
-
-
-@dataclass(slots=True)
-class Started:
-    """A reset that was sent to the coordinator, and what `reset_outcomes.outcome_of` has seen of it so far."""
-
-    group: str
-    id: str
-    moves: dict[Place, Move]
-    # The coordinator's last report after the write. A new coordinator knows nothing about the reset.
-    written: list[ResetPartition] = field(default_factory=list)
-    # The monotonic time at which the write, or the latest fetch of a new offset, was first seen.
-    advanced_at: float = field(default_factory=time.monotonic)
-    silent_since: float | None = None  # the monotonic time since which every poll has failed
-    final: Outcome | None = None
 
 
 async def can_reset_running(cluster: Cluster, group: str, plan: Reset) -> bool:
@@ -154,18 +126,6 @@ async def start_running_reset(
         if not may_have_started:
             raise
     return started
-
-
-async def ask_coordinator(
-    cluster: Cluster, request: ResetRunningGroupRequest
-) -> ResetRunningGroupResponse | None:
-    """Send the request once. Return None if the coordinator is Apache Kafka or an older version of kbroker."""
-    coordinator = await cluster.coordinator(request.group_id)
-    if not coordinator.offers(ResetRunningGroupRequest):
-        return None
-    response: ResetRunningGroupResponse = await coordinator.ask(request)
-    raise_error(response)
-    return response
 
 
 async def _validate(

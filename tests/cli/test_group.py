@@ -382,7 +382,7 @@ def test_the_list_has_members_and_lag_of_consumer_share_and_streams_groups(cli, 
         [first, *others] = cli("group", "describe", f"{group}-c", "-o", "json").json["partitions"]
         assert ("consumer", 1, 100 - first["committed"], len(others)) == listed(cli, f"{group}-c")
         assert ("share", 2, 5, 0) == listed(cli, f"{group}-q")
-        assert ("streams", 1, 3, 0) == listed(cli, group)
+        assert ("streams", 1, 3, 5) == listed(cli, group)
 
 
 def test_a_reset_warns_before_it_creates_a_mistyped_group(cli, filled):
