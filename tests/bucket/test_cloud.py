@@ -261,13 +261,14 @@ def test_a_private_authority_is_named_and_its_advice_helps(
         ("127.0.0.1", {"not_after": datetime(2020, 1, 1, tzinfo=UTC)}, "has expired"),
     ],
 )
+@pytest.mark.parametrize("scheme", SCHEMES)
 def test_a_wrong_certificate_of_a_trusted_authority_is_named(
-    new_proxy, authority, monkeypatch, tmp_path, host, dates, words
+    new_proxy, authority, monkeypatch, tmp_path, scheme, host, dates, words
 ):
     new_proxy(authority.issue_cert(host, **dates))
-    monkeypatch.setenv("AWS_CA_BUNDLE", str(tmp_path / "ca.pem"))
+    monkeypatch.setenv("AWS_CA_BUNDLE" if scheme == "s3" else "SSL_CERT_FILE", str(tmp_path / "ca.pem"))
 
-    assert f"the store's certificate {words}" in failure()[1]
+    assert f"the store's certificate {words}" in failure(scheme)[1]
 
 
 @pytest.mark.parametrize("variable", ["AWS_CA_BUNDLE", "SSL_CERT_FILE"])

@@ -211,6 +211,24 @@ async def test_tls_needs_the_registrys_authority_and_carries_the_login(serve):
     assert [True, True] == [f"Basic {b64encode(b'ann:pw').decode()}" in head for head in server.heads]
 
 
+@pytest.mark.parametrize("prefix", ["", "schema.registry."])
+async def test_no_login_goes_to_a_registry_with_the_certificate_of_another_host(serve, prefix):
+    authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("other.test").configure_cert(tls)
+    server = await serve(lambda head: answer([]), tls)
+    trust = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": authority.cert_pem.bytes().decode()}
+    own = {prefix + name: value for name, value in trust.items()} if prefix else {}
+    brokers_unchecked = trust | {"ssl.endpoint.identification.algorithm": ""}
+
+    with (
+        closing(Registry(settings_of(server.url, "ann:pw", brokers_unchecked, **own))) as registry,
+        pytest.raises(RegistryDown, match="certificate"),
+    ):
+        await registry.subjects()
+
+    assert [] == server.heads
+
+
 @pytest.mark.parametrize(
     ("user_info", "source", "is_sent"),
     [
