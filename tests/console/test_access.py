@@ -2,18 +2,27 @@
 
 import shlex
 import ssl
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from kbroker.cli import main
 from kbroker.client.sasl import Credentials
+from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.console import visitors
 from kbroker.console.app import HERE, PAGES
+from kbroker.console.catalogs import Catalogs
+from kbroker.console.memory import Memory
+from kbroker.console.site import Site
 from kbroker.testing import Broker
-from tests.support.acls import PASSWORD
-from tests.support.console import Visitor, console
+from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
+from tests.support.console import Visitor, console, hidden_fields
 from tests.support.peers import Certificates, free_ports
+from tests.support.raw_client import address_of, produce_request, stored
+from tests.support.raw_groups import commit, committed
+from tests.support.registry import Api, RegistryProcess, record
+from tests.support.storage import batch
 
 TOKEN = "+123456789+bcde/="
 PROXIED = ("--behind-proxy", "--url", "https://kafka.example.com")
@@ -179,6 +188,152 @@ def test_a_console_on_loopback_acts_with_the_user_of_its_options_behind_the_toke
         assert (
             "/" == Visitor(running.origin).post("/login", user="bob", password=PASSWORD).headers["location"]
         )
+
+
+@pytest.fixture(scope="module")
+def privileged():
+    """A console that logs in as a super user. Everything in its cluster has "secret" in its name or content."""
+    options = AUTHORIZER | {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512,PLAIN",
+        "kbroker.sasl.users": ",".join(f"{user}={PASSWORD}" for user in ("admin", "anne", "secret-user")),
+        "super.users": "User:admin;User:secret-user",
+        "kbroker.audit.log": "off",
+    }
+    own, password = ("--sasl-user", "admin"), {"KBROKER_PASSWORD": PASSWORD}
+    inherit = {"KBROKER_SCHEMA_REGISTRY_LOGIN": "SASL_INHERIT"}
+    with (
+        Broker(options) as broker,
+        logged_in(address_of(servers := broker.bootstrap_servers), "secret-user") as admin,
+        RegistryProcess(servers, "--behind-proxy", *own, **password) as registry,
+        console(servers, *own, "--schema-registry", registry.url, **password, **inherit) as running,
+    ):
+        for topic in "t", "secret-topic":
+            admin.create(topic)
+            admin.ask(produce_request(topic, bytes(batch(b"secret-value").view)), 9)
+        for group in "t", "secret-group":
+            assert 0 == commit(admin, group, {("t", 0): 0, ("secret-topic", 0): 0})
+        for subject in "t-value", "secret-topic-value":
+            Api(registry.url, login=f"admin:{PASSWORD}").register(subject, record("secret_field"))
+        yield SimpleNamespace(broker=broker, admin=admin, link=running.link)
+
+
+def visitor_of(privileged, user):
+    visitor = Visitor.with_link(privileged.link)
+    visitor.follow(visitor.post("/login", user=user, password=PASSWORD))
+    return visitor
+
+
+@pytest.mark.slow
+def test_a_user_who_logs_in_sees_nothing_with_the_rights_of_the_console_or_of_another_user(privileged):
+    names = {"brokers": "0", "schemas": "t-value", "schema-ids": "1"}
+    paths = [
+        row.path.format(name=names.get(row.path.split("/")[1], "t"), partition=0, offset=0)
+        for row in PAGES
+        if not row.path.startswith("/log")
+    ]
+    set_acls(privileged.admin, allow("READ", "TOPIC", "other", user="secret-user"))
+
+    def revealing(visitor):
+        return {path for path in paths if b"secret" in visitor.get(path).body}
+
+    of_console = revealing(Visitor.with_link(privileged.link))
+    of_admin = revealing(visitor_of(privileged, "admin"))
+
+    assert set() == revealing(visitor_of(privileged, "anne"))
+    expected = {"/topics", "/topics/t", "/groups", "/groups/t", "/schemas", "/schemas/t-value", "/acls"}
+    assert expected <= of_console & of_admin
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("path", [path for path in CHANGING_PATHS if path != "/groups/t/resend"])
+def test_a_user_who_may_only_read_changes_nothing_with_the_rights_of_the_console(privileged, path):
+    def state():
+        topics = {name: stored(privileged.admin, name) for name in privileged.broker.topics()}
+        return topics, committed(privileged.admin, "t")
+
+    rights = [("READ", "TOPIC"), ("DESCRIBE_CONFIGS", "TOPIC"), ("DESCRIBE", "GROUP")]
+    set_acls(privileged.admin, *(allow(*right, "*") for right in rights))
+    anne, before = visitor_of(privileged, "anne"), state()
+    previews = {"/topics/t/send": {"topic": "secret-topic"}, "/groups/t/reset": {"to": "end"}}
+    target = "fresh" if path == "/new-topic" else "secret-topic"
+    fields = {"topic": target, "value": "1000", "config": "retention.ms", "partitions": 2}
+    if path in previews:
+        fields |= previews[path] | hidden_fields(
+            Visitor.with_link(privileged.link).get(path, **previews[path])
+        )
+        fields.pop("form_token")
+
+    page = anne.submit(path, **fields | {"confirmed": 1})
+
+    assert (403, before) == (page.status, state()), page.text
+    assert "acl allow User:anne" in page.text
+
+
+@pytest.mark.slow
+def test_a_form_token_is_valid_only_in_its_own_session(privileged):
+    holder, admin = Visitor.with_link(privileged.link), visitor_of(privileged, "admin")
+    sessions = holder, admin, visitor_of(privileged, "admin")
+    tokens = [hidden_fields(each.get("/new-topic"))["form_token"] for each in sessions]
+
+    for token in tokens[0], tokens[2], "":
+        assert "another login session" in admin.post("/new-topic", form_token=token, topic="fresh").text
+
+
+def test_only_the_token_and_the_cookie_of_a_session_open_that_session():
+    known = visitors.Visitors(TOKEN)
+    holder, anne = known.by_token(TOKEN), known.log_in(Credentials("PLAIN", "anne", "x"))
+    other = visitors.Visitors(TOKEN[::-1]).by_token(TOKEN[::-1])
+    texts = ["", TOKEN, TOKEN[:-1], f"{TOKEN}x", TOKEN.upper(), "anne", other.cookie]
+    texts += [text for each in (holder, anne) for text in (each.cookie, each.cookie[:-1], each.form_token)]
+
+    assert [[TOKEN], [holder.cookie], [anne.cookie]] == [
+        list(filter(find, texts)) for find in (known.by_token, known.by_token_cookie, known.by_login_cookie)
+    ]
+    assert anne.cookie != known.log_in(anne.login).cookie
+
+
+def test_a_login_forgives_only_the_failed_attempts_of_its_user():
+    known = visitors.Visitors(TOKEN)
+    assert all(known.may_attempt(user) for user in ["anne", "bob"] * 5)
+
+    known.log_in(Credentials("PLAIN", "anne", "x"))
+
+    assert [True, False] == [known.may_attempt(user) for user in ("anne", "bob")]
+
+
+def test_visitors_share_no_observations_and_no_schemas_that_were_read_with_a_login():
+    known, memory = visitors.Visitors(TOKEN), Memory("cluster", None)
+    logins = [Credentials("PLAIN", *each) for each in (("anne", "x"), ("anne", "y"), ("bob", "x"))]
+    sessions = [known.by_token(TOKEN), *map(known.log_in, logins)]
+    catalogs = Catalogs(RegistrySettings((), inherits_login=True))
+    opened = [catalogs.of(each.login) for each in sessions]
+
+    catalogs.tidy({logins[0]})
+
+    assert 4 == len({id(memory.observed_by(each)) for each in sessions}) == len(set(map(id, opened)))
+    assert [True, True, False, False] == [catalogs.of(each.login) in opened for each in sessions]
+
+
+@pytest.mark.parametrize(
+    ("options", "is_shared"),
+    [
+        ({}, False),
+        ({"host": "::1", "url": "http://localhost:1"}, False),
+        ({"behind_proxy": True, "url": "https://localhost"}, True),
+        ({"host": "0.0.0.0", "url": "https://localhost", "certificate": "file"}, True),
+        ({"url": "https://kafka.example.com", "certificate": "file"}, True),
+    ],
+)
+def test_a_console_is_shared_if_its_address_its_url_or_a_proxy_lets_others_reach_it(options, is_shared):
+    assert is_shared == Site(TOKEN, **options).is_shared
+
+
+def test_a_shared_console_refuses_a_client_certificate_of_its_own(broker, tmp_path):
+    certificate = str(Certificates.make(tmp_path).keystore)
+    arguments = ["console", "--port", "0", "-b", broker.bootstrap_servers, *PROXIED, "--cert", certificate]
+
+    assert "each user logs in" in CliRunner().invoke(main, arguments).stderr
 
 
 def test_logins_end_with_their_time_and_one_user_pushes_out_only_their_own(monkeypatch):
