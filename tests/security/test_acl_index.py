@@ -42,3 +42,14 @@ def test_an_ipv6_host_may_be_written_as_java_writes_it():
 
     assert index.operations("User:anne", "::1", Resource.TOPIC, "t")
     assert not index.operations("User:anne", "::2", Resource.TOPIC, "t")
+
+
+def test_a_super_user_and_the_user_of_an_acl_must_match_exactly():
+    index = AclIndex(["User:root"])
+    index.add(allow("READ", "TOPIC", "t", user="root2"))
+    principals = ["User:root", "User:root2", "User:roo", "User:root22", "User:ROOT", "Group:root", "root"]
+
+    assert [principals[:2]] * 2 == [
+        [each for each in principals if index.operations(each, "127.0.0.1", Resource.TOPIC, "t")],
+        [each for each in principals if index.allows_some(each, "127.0.0.1", Operation.READ, Resource.TOPIC)],
+    ]

@@ -67,6 +67,11 @@ def test_usual_forms_of_claims_and_a_small_clock_skew_are_accepted(claims):
         ({"aud": None}, "audience"),
         ({"iss": "other"}, "issuer is 'other'"),
         ({"iss": None}, "issuer"),
+        *(
+            ({"iss": each}, "issuer")
+            for each in ("", ISSUER[:-1], f"{ISSUER}/other", ISSUER.upper(), [ISSUER])
+        ),
+        *(({"aud": each}, "audience") for each in ("", [], AUDIENCE[:-1], AUDIENCE.upper(), ["a", "b"])),
         ({"exp": NOW - 30}, "expired 30 s ago"),
         ({"exp": None}, "no valid exp"),
         ({"exp": NOW * 1000}, "no valid exp"),

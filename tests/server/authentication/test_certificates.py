@@ -7,7 +7,7 @@ import trustme
 
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.security import DescribeAclsRequest
-from kbroker.testing import Broker
+from tests.support.inside import Broker
 from tests.support.logins import log_in
 from tests.support.raw_client import RawClient, address_of
 

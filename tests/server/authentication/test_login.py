@@ -121,6 +121,44 @@ def test_an_unknown_user_and_a_wrong_password_get_the_same_delayed_answer(listen
     assert "mistyped" not in caplog.text
 
 
+def test_a_refused_mechanism_is_counted_and_no_login_follows_during_the_delay(listen):
+    listener = listen(LISTED)
+    client = listener.connect()
+
+    handshake(client, "GSSAPI")
+    client.write(
+        request_bytes(SaslHandshakeRequest(mechanism="PLAIN"), 1)
+        + request_bytes(SaslAuthenticateRequest(auth_bytes=b"\0a\0b"), 1)
+    )
+
+    assert (True, 1, {}) == (
+        client.closed,
+        listener.failures["mechanism"],
+        listener.authenticator.reports.logins,
+    )
+
+
+def test_a_frame_above_the_limit_is_refused_even_if_it_arrives_in_one_piece(listen):
+    client = listen(LISTED | {"sasl.server.max.receive.size": "100"}).connect()
+    handshake(client, "PLAIN")
+    client.sent.clear()
+
+    client.write(request_bytes(SaslAuthenticateRequest(auth_bytes=b"\0a\0" + b"b" * 100), 1))
+
+    assert (True, b"") == (client.closed, client.sent)
+
+
+def test_a_closed_connection_frees_its_part_of_the_budget_and_of_the_address_limit(listen, monkeypatch):
+    monkeypatch.setattr(pending, "FRAME_BYTES_MAX", 30_000)
+    listener = listen({"kbroker.max.unauthenticated.connections.per.ip": "2"})
+    first, second = listener.connect(), listener.connect()
+    first.write((20_000).to_bytes(4, "big"), b"")
+
+    second.write((20_000).to_bytes(4, "big"))
+
+    assert [False, False, True] == [each.closed for each in (second, listener.connect(), listener.connect())]
+
+
 def test_the_users_of_a_jaas_line_are_the_only_ones_of_plain(listen):
     listener = listen(LISTED)
 

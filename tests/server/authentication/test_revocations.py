@@ -3,13 +3,16 @@
 import socket
 import ssl
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from kbroker.cluster.commands import AlterScramUsers, ScramChange
 from kbroker.cluster.state import ClusterState
 from kbroker.security import watched_tls
 from kbroker.security.sasl.scram import SHA_256, SHA_512, ScramClient
+from kbroker.server.authentication.revocations import Revocations
 from tests.support.inside import Broker
 from tests.support.logins import SaslListener, authenticate, handshake, log_in, salted_password
 from tests.support.reloads import API_VERSIONS, BOB, CLIENTS, ROOT, STRANGER, Files, crl
@@ -56,6 +59,39 @@ def test_a_deleted_user_loses_its_connections_after_ten_seconds(listener, mechan
 
     assert [True, True, False] == [each.closed for each in clients]
     assert "user=cy connections=2" in caplog.text
+
+
+@pytest.mark.parametrize("place", ["file", "cluster state"])
+def test_all_users_that_one_change_deletes_lose_their_connections(listener, users_file, place):
+    users = ["ed", "eddy", "flo", "gus"]
+    if place == "file":
+        users_file.write_text("".join(f"{user}=secret\n" for user in users))
+        listener.wait(RELOAD_MS)
+    else:
+        for user in users:
+            store(listener, user)
+    clients = [logged_in(listener, user) for user in users]
+
+    users_file.write_text("eddy=secret\n" * (place == "file"))
+    changes = [ScramChange(user, {SHA_256.code: None, SHA_512.code: None}) for user in ("ed", "flo", "gus")]
+    if place != "file":
+        listener.house.do(AlterScramUsers(changes, b"key"))
+    listener.wait(RELOAD_MS)
+    listener.wait(10_001)
+
+    assert [True, False, True, True] == [each.closed for each in clients]
+
+
+def test_a_deleted_user_loses_a_connection_that_has_renewed_its_session():
+    listener = SaslListener({"connections.max.reauth.ms": "60000"})
+    store(listener, "cy")
+    client = logged_in(listener)
+    assert 0 == log_in(client, user="cy").error_code
+
+    store(listener, "cy", None)
+    listener.wait(10_001)
+
+    assert client.closed
 
 
 def test_a_user_that_is_created_again_keeps_only_its_new_connections(listener):
@@ -144,6 +180,23 @@ def test_a_snapshot_reports_the_users_that_it_removes():
     behind.apply(AlterScramUsers([ScramChange(user, credentials) for user in ("kept", "gone")], b"key"))
 
     assert ["gone"] == behind.install(ahead.snapshot()).users_deleted
+
+
+def test_each_list_closes_all_connections_of_each_certificate_that_it_names_on_its_listener():
+    revocations, connections = Revocations(None, {}), []
+    for name, listener in ("ann", "A"), ("bob", "A"), ("bob", "A"), ("di", "A"), ("cy", "A"), ("bob", "B"):
+        connections.append(Mock(context=Mock(listener=listener)))
+        assert revocations.admit(connections[-1], CLIENTS[name][0].certificate.public_bytes(Encoding.DER))
+
+    revocations.crls_changed("A", [crl(ROOT)])
+    revocations.crls_changed("A", [crl(STRANGER, CLIENTS["di"][0]), crl(ROOT, CLIENTS["ann"][0], BOB)])
+    revocations.crls_changed("B", [])
+
+    assert [True] * 4 + [False] * 2 == [each.close.called for each in connections]
+    assert [False, True] == [
+        revocations.admit(Mock(context=Mock(listener=listener)), BOB.certificate.public_bytes(Encoding.DER))
+        for listener in "AB"
+    ]
 
 
 class Secured:
