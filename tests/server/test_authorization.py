@@ -8,6 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from kbroker.cluster.features import NETWORK_ACLS
+from kbroker.config import Settings
 from kbroker.errors import ErrorCode, StartError
 from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import configs, consumer_protocol, groups, own, quotas, security
@@ -116,6 +118,15 @@ def test_a_denied_network_writes_no_more_and_gets_no_producer_id(stage):
 
     assert [DENIED] == errors(stage.anne.ask(produce_request("t", three()), 9))
     assert [ErrorCode.CLUSTER_AUTHORIZATION_FAILED] == errors(stage.anne.ask(new_id, 4))
+
+
+@pytest.mark.parametrize(("level", "is_allowed"), [(NETWORK_ACLS - 1, False), (NETWORK_ACLS, True)])
+def test_an_acl_allows_a_network_only_from_its_feature_level(level, is_allowed):
+    deciding = authorizer.Authorizer(Settings.load(OPTIONS), SimpleNamespace(level_in_use=level), Mock())
+
+    deciding.follow([allow("READ", "TOPIC", "t", host="10.0.0.0/8")], [])
+
+    assert is_allowed == bool(deciding.index.operations("User:anne", "10.0.0.1", Resource.TOPIC, "t"))
 
 
 def test_a_malformed_network_and_an_empty_host_are_refused_as_in_kafka_4_4(stage):
@@ -376,6 +387,24 @@ def test_a_request_creates_and_deletes_ten_thousand_acls_at_most(stage):
 
 def test_every_api_that_is_declared_as_audited_lists_its_changes():
     assert {key for key, api in (APIS | OWN_APIS).items() if api.needs.audited} == set(CHANGES)
+
+
+def test_a_change_that_timed_out_is_audited_with_its_details_and_a_rejected_one_without():
+    auditing = Mock()
+    access = authorizer.ApiAccess(auditing, Mock(), "DeleteTopics", APIS[20].needs)
+
+    for code in ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.INVALID_CONFIG, DENIED:
+        access.changed("TOPIC", "t", code, "details")
+
+    assert [("changed", "details"), ("perhaps changed", "details"), ("not changed", None)] == [
+        (call.args[0], call.kwargs.get("details")) for call in auditing.audit.method_calls
+    ]
+
+
+def test_a_repeated_change_is_audited_once_for_each_resource():
+    access = authorizer.ApiAccess(Mock(), Mock(), "RestoreRecords", OWN_APIS[27506].needs)
+
+    assert [True, True, False, False] == [access.is_first_change(key) for key in "abab"]
 
 
 def test_a_denial_is_one_line_and_is_counted_but_a_listing_is_none(stage):

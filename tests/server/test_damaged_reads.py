@@ -9,8 +9,10 @@ from confluent_kafka import Producer
 from kbroker.cli import main
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.protocol.messages.own import DescribeDamageRequest
 from kbroker.protocol.records import split_batches
 from kbroker.testing import Broker
+from tests.support.acls import AUTHORIZER, allow, deny, set_acls
 from tests.support.console import Visitor, console
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of, fetch_request
@@ -41,7 +43,8 @@ def broker(tmp_path_factory):
                 file.seek(path.read_bytes().rindex(b"amount=200"))
                 file.write(b"amount=600")
         eventually(lambda: len(list(running.data_dir.glob("*/check-crcs"))) == 2)
-    with Broker({"kbroker.scrub.bytes.per.second": 0}, data_dir=data) as restarted:
+    options = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true", "kbroker.scrub.bytes.per.second": 0}
+    with Broker(options, data_dir=data) as restarted:
         yield restarted
 
 
@@ -56,6 +59,20 @@ def test_a_fetch_gets_the_batches_around_the_damaged_one(broker, topic, isolatio
 
     with RawClient(address_of(broker.bootstrap_servers)) as client:
         assert [(0, [0]), (ErrorCode.KAFKA_STORAGE_ERROR, []), (0, [2])] == list(map(fetched, range(3)))
+
+
+def test_only_a_reader_of_the_topic_learns_where_the_damage_ends(broker):
+    def next_offset(*acls):
+        set_acls(client, *acls)
+        return client.ask(DescribeDamageRequest(topic="orders", offset=1), 0).next_offset
+
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        everything, reading = ("ALL", "TOPIC", "orders"), ("READ", "TOPIC", "orders")
+        denied = next_offset(allow(*everything, user="*"), deny(*reading, user="*"))
+        allowed = next_offset(allow(*reading, user="*"))
+        set_acls(client)
+
+    assert (-1, 2) == (denied, allowed)
 
 
 def test_a_fetch_at_the_damaged_batch_waits_for_the_records_of_other_partitions(broker):

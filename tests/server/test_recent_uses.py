@@ -54,14 +54,18 @@ USES = {
 
 @pytest.fixture(scope="module")
 def address():
-    """A broker where anne may use "open" and "secret", and bob may describe "open"."""
+    """A broker where anne may use "open" and "secret", and bob may describe "open".
+
+    carl may describe only the topic "secret" and the group "open".
+    """
     options = {
         "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
         "sasl.enabled.mechanisms": "PLAIN",
-        "kbroker.sasl.users": ",".join(f"{user}={PASSWORD}" for user in ("admin", "anne", "bob")),
+        "kbroker.sasl.users": ",".join(f"{user}={PASSWORD}" for user in ("admin", "anne", "bob", "carl")),
         "super.users": "User:admin",
     }
-    acls = [allow("DESCRIBE", "CLUSTER", user="bob")]
+    acls = [allow("DESCRIBE", "CLUSTER", user=user) for user in ("bob", "carl")]
+    acls += [allow("DESCRIBE", *each, user="carl") for each in (("TOPIC", "secret"), ("GROUP", "open"))]
     for resource in ("TOPIC", "GROUP", "TRANSACTIONAL_ID"):
         acls += [allow("ALL", resource, name) for name in ("open", "secret")]
         acls += [allow("DESCRIBE", resource, "denied"), allow("DESCRIBE", resource, "open", user="bob")]
@@ -89,3 +93,4 @@ def test_only_an_authorized_use_is_noted_and_a_viewer_sees_only_what_it_may_desc
             anne.ask(request_for(topic.name, topic.topic_id), version)
 
         assert (3, ["open", "secret"], ["open"]) == (len(topics), seen_by("admin"), seen_by("bob"))
+        assert ["open" if field == "groups" else "secret"] == seen_by("carl")
