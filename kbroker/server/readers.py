@@ -4,8 +4,8 @@ A consumer looks up its position after it gets an assignment, and only its next 
 that waits for a consumer therefore compares the time of a group's latest assignment with the time of each fetch.
 
 Assignments and lookups of the latest offset are rare, so they are always recorded. Fetches are recorded only for the
-topics that somebody has asked about in the last `WATCH_SECONDS`. With no such topic, a Fetch does not call this module.
-Nothing here affects a response to a Kafka client.
+topics that somebody has asked about, until nobody has asked for `WATCH_SECONDS`. Otherwise a Fetch does not call this
+module. Nothing here affects a response to a Kafka client.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from kbroker.client.admin import EARLIEST, LATEST
 from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.errors import KafkaError
-from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse
+from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse, PartitionReading
 from kbroker.server.recent_uses import NAME_CHARS_MAX
 from kbroker.testing.contents import Address, Leaders
 from kbroker.testing.group_client import GroupClient
@@ -33,6 +33,8 @@ from kbroker.testing.text import NO_COORDINATOR_YET, PASSING
 # An explanation examines at most this many groups, beginning with those that have members. It shows fewer.
 EXAMINED_MAX, SHOWN_MAX = 200, 10
 SETTLED = ("Stable", "Empty")
+_CHECK_APPLICATION = "Check that the application is running, and that it has this broker's address."
+_WAIT_FIRST = "Call `wait_for_consumer` before producing."
 
 Reader = tuple[str, str, int]  # a client id, a host and a partition
 
@@ -168,8 +170,7 @@ class GroupChecks:
             response = self._client.readers(at, topic, names)
             for fetch in response.fetches:
                 if leaders.get(fetch.partition) == at:
-                    reader = fetch.client_id, fetch.client_host, fetch.partition
-                    found.setdefault(reader, ([], []))[0].append(fetch.age_seconds)
+                    found.setdefault(_reader_of(fetch), ([], []))[0].append(fetch.age_seconds)
             assigned = before | _groups_in([response])
             for each in groups:
                 # A group that its coordinator does not report has just moved, so no fetch counts for it.
@@ -303,47 +304,47 @@ class GroupChecks:
                 causes += self._late_start(
                     found, each, produced if produced and produced[0] == each else None
                 )
-        if source is not None and not is_source_read and source in self._client.topics():
-            causes.append(
-                f"No consumer has joined a group on {source!r}, where `produce` last wrote. {_CHECK_APPLICATION}"
-            )
+        if produced and source is not None and not is_source_read and source in self._client.topics():
+            causes += self._why_unread(*produced)
+
+    def _why_unread(self, topic: str, partition: int, offset: int) -> list[str]:
+        """Return the likely cause for a produced record in a topic that no group reads, if there is one."""
+        at = self._client.leaders(topic)[partition]
+        response = self._client.readers(at, topic, []) if self._is_own else DescribeReadersResponse()
+        if not (fetching := {_reader_of(each) for each in response.fetches if each.partition == partition}):
+            return [
+                f"No consumer has joined a group on {topic!r}, where `produce` last wrote. {_CHECK_APPLICATION}"
+            ]
+        skips = [each for each in response.lookups if _reader_of(each) in fetching and each.offset > offset]
+        return [_skipped("A consumer without a group", "the", topic, each) for each in skips[:1]]
 
     def _late_start(self, found: Found, topic: str, produced: tuple[str, int, int] | None) -> list[str]:
         """Return a sentence if the group seems to have started behind the produced record, or behind any record."""
-        name, leaders = found.group.group_id, self._client.leaders(topic)
-        hint = "Call `wait_for_consumer` before producing, or `commit_offsets` before the application starts."
+        name, who = found.group.group_id, f"The consumer of group {found.group.group_id!r}"
         if self._is_own and found.group.kind != SHARE:
-            age = max(
-                (each.age_seconds for each in self._client.readers(found.at, topic, [name]).groups), default=0
-            )
-            readers = found.readers(topic)
-            lookups = [
-                each for at in set(leaders.values()) for each in self._client.readers(at, topic, []).lookups
-            ]
-            for each in lookups:
-                is_members = (
-                    each.client_id,
-                    each.client_host,
-                    each.partition,
-                ) in readers and each.age_seconds < age
-                if is_members and (
-                    not produced or (each.partition == produced[1] and each.offset > produced[2])
-                ):
-                    return [
-                        f"The consumer of group {name!r} started after {'the' if produced else 'a'} record was written. "
-                        f"With auto.offset.reset=latest, it skipped to offset {each.offset} in partition "
-                        f"{each.partition} of {topic!r}. {hint}"
-                    ]
+            assigned = self._client.readers(found.at, topic, [name]).groups
+            age, readers = max((each.age_seconds for each in assigned), default=0), set(found.readers(topic))
+            for at in set(self._client.leaders(topic).values()):
+                for each in self._client.readers(at, topic, []).lookups:
+                    is_behind = not produced or (each.partition == produced[1] and each.offset > produced[2])
+                    if is_behind and _reader_of(each) in readers and each.age_seconds < age:
+                        return [_skipped(who, "the" if produced else "a", topic, each)]
         elif produced:
             position = self._client.positions(found.at, name).get((topic, produced[1]))
             if position is None or (found.group.kind == SHARE and position.offset > produced[2]):
-                return [
-                    f"The consumer of group {name!r} may have started after the record was written. {hint}"
-                ]
+                return [f"{who} may have started after the record was written. {_WAIT_FIRST}"]
         return []
 
 
-_CHECK_APPLICATION = "Check that the application is running, and that it has this broker's address."
+def _reader_of(reading: PartitionReading) -> Reader:
+    return reading.client_id, reading.client_host, reading.partition
+
+
+def _skipped(who: str, article: str, topic: str, lookup: PartitionReading) -> str:
+    return (
+        f"{who} started after {article} record was written. With auto.offset.reset=latest, it skipped to offset "
+        f"{lookup.offset} in partition {lookup.partition} of {topic!r}. {_WAIT_FIRST}"
+    )
 
 
 def _why_unsettled(group: Description, members: int) -> str:

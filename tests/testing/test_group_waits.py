@@ -330,6 +330,18 @@ def test_a_timeout_says_that_the_consumer_started_after_the_record(each, name):
     assert f"\n  '{name}': Stable, 1 member (client id 'rdkafka'), topics ['{name}']" in message
 
 
+def test_a_timeout_says_that_a_consumer_without_a_group_started_after_the_record(broker, name):
+    broker.produce(name, "early")
+
+    async def scenario():
+        async with aiokafka_service(broker, None, name):
+            await broker.wait_for_consumer_async(None, name, timeout=LIMIT_S)
+            with pytest.raises(TimeoutError, match="A consumer without a group started after the record"):
+                await broker.wait_for_records_async("out", timeout=0)
+
+    asyncio.run(scenario())
+
+
 def test_a_timeout_says_that_a_group_is_rebalancing(broker, connect, name):
     broker.create_topic(name)
     raw_groups.join(connect(), name, assignment(name))
