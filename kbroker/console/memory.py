@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from weakref import WeakKeyDictionary
 
+from kbroker.client.running_resets import Started
 from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.console.attention import Attention
 from kbroker.console.catalogs import Catalogs
@@ -17,6 +18,8 @@ from kbroker.console.visitors import Visitor
 
 # The maximum number of lag charts per visitor. Above this limit, the least recently used is dropped.
 TRENDS_MAX = 20
+# The maximum number of resets of running groups whose results a visitor can open. Above this limit, the oldest is dropped.
+RESETS_MAX = 20
 
 
 class Observations:
@@ -25,6 +28,13 @@ class Observations:
     def __init__(self) -> None:
         self.rate, self.topic_rates, self.attention = TotalRate(), TopicRates(), Attention()
         self._lag_trends: dict[str, Trend] = {}
+        self.resets: dict[str, Started] = {}  # by id, the resets of running groups that the visitor started
+
+    def keep_reset(self, started: Started) -> None:
+        """Remember a reset, and forget the oldest one above the limit."""
+        self.resets[started.id] = started
+        if len(self.resets) > RESETS_MAX:
+            del self.resets[next(iter(self.resets))]
 
     def lag_trend_of(self, group: str) -> Trend:
         """Return a group's lag history, creating it if needed and evicting the least recently used one above the limit."""

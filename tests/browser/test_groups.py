@@ -15,7 +15,7 @@ MARKUP = '<img src=x id="injected">/"&amp;'
 
 @pytest.mark.parametrize("kind", ["classic", "consumer"])
 def test_a_stuck_group_shows_its_record_member_and_transaction_and_skips_the_record(
-    page, peer, topic, send, kind
+    page, peer, peer_kind, topic, send, kind
 ):
     servers, group = peer.plain.servers, f"{kind} {MARKUP}"
     send(b"read")
@@ -43,7 +43,8 @@ def test_a_stuck_group_shows_its_record_member_and_transaction_and_skips_the_rec
         page.get_by_role("link", name="Reset this partition").click()
         page.get_by_label("To the position").fill("2")
         page.get_by_role("button", name="Preview").click()
-        expect(page.get_by_role("alert")).to_contain_text(". Stop its consumers first")
+        words = "Stop its consumers first" if peer_kind == "kafka" else "within 30 seconds is removed"
+        expect(page.get_by_text(words)).to_be_visible()
 
     page.reload()
     expect(page.get_by_role("region", name="Preview")).to_contain_text("skips offset 1")
@@ -54,6 +55,31 @@ def test_a_stuck_group_shows_its_record_member_and_transaction_and_skips_the_rec
     page.get_by_role("button", name="Delete the group").click()
     expect(page.locator(".note.ok")).to_contain_text(f"Deleted {group}.")
     expect(page.get_by_role("link", name=group)).to_have_count(0)
+
+
+@pytest.mark.parametrize("has_scripts", [True, False])
+def test_a_running_group_skips_a_record_and_the_page_shows_the_result_by_itself(
+    open_page, running, peer, peer_kind, topic, send, has_scripts
+):
+    if peer_kind == "kafka":
+        pytest.skip("Apache Kafka cannot reset a running group")
+    send(b"read", b"poison", b"next")
+    commit(peer.plain.servers, topic, topic, 1)
+    options = {"group.id": topic, "enable.auto.commit": False, "heartbeat.interval.ms": 100}
+    page = open_page(running.link, java_script_enabled=has_scripts, viewport={"width": 390, "height": 800})
+    with closing(Consumer({"bootstrap.servers": peer.plain.servers, **options})) as consumer:
+        consumer.subscribe([topic])
+        assert [1, 2] == [each.offset() for each in consumer.consume(2, LIMIT_S)]
+        page.goto(f"/groups/{topic}/reset?to=2")
+
+        page.get_by_role("button", name="Reset to these offsets").click()
+
+        expect(page.locator("#outcome")).to_contain_text("In progress")
+        assert b"next" == consumer.poll(LIMIT_S).value()
+        consumer.commit(asynchronous=False)
+        expect(page.locator("#outcome")).to_contain_text("Verified")
+    expect(page.get_by_role("region", name="Result")).to_contain_text("skips offset 1")
+    assert page.locator("html, .scroll").evaluate_all("all => all.every(e => e.scrollWidth <= e.clientWidth)")
 
 
 def test_the_overview_leads_from_a_stuck_group_to_its_record_and_then_drops_the_group(

@@ -14,7 +14,7 @@ from tests.support.acls import AUTHORIZER, PASSWORD, allow, deny, set_acls
 from tests.support.console import Visitor, console, hidden_fields
 from tests.support.peers import free_ports
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_groups import commit, committed
+from tests.support.raw_groups import assignment, commit, committed, join
 
 pytestmark = pytest.mark.slow
 OFFSETS = {("orders", 0): 0, ("payroll", 0): 0}
@@ -163,6 +163,23 @@ def test_a_reset_with_an_unreadable_topic_is_not_offered_and_changes_nothing(sec
         assert b'name="confirmed"' not in page.body
 
     assert OFFSETS == committed(secured.admin, "ledger")
+
+
+def test_a_running_group_is_reset_with_the_rights_of_the_visitor(secured):
+    assert 0 == join(secured.admin, "busy", assignment("orders", 1)).commit("orders", 0)
+    rights = allow("READ", "TOPIC", "orders"), allow("DESCRIBE", "GROUP", "busy")
+    anne, path = (
+        secured.logged_in("anne", *rights, allow("READ", "GROUP", "busy")),
+        "/groups/busy/reset?to=end",
+    )
+    preview = anne.get(path)
+    assert "within 30 seconds is removed" in preview.text
+    set_acls(secured.admin, *rights)
+
+    assert [403, 403] == [
+        anne.get(path).status,
+        anne.post(path, **hidden_fields(preview), confirmed=1).status,
+    ]
 
 
 def test_a_deleted_user_changes_nothing_more(secured):

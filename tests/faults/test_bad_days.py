@@ -2,8 +2,10 @@
 
 import shutil
 import subprocess
+import threading
 import time
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -185,6 +187,37 @@ def test_a_lost_cluster_is_restored_and_backs_up_to_a_new_prefix(filed_cluster, 
     assert [*NUMBERS, b"new"] == values(cluster, "orders")
 
 
+@contextmanager
+def handling_batches(consumer, poison):
+    """Run a consumer that processes all available records at once, and retries a batch that has the poison record."""
+    processed, batch, stop = [], [], threading.Event()
+
+    def run():
+        consumer.subscribe(["orders"], on_revoke=lambda *_: batch.clear())
+        while not stop.is_set():
+            if (message := consumer.poll(0.1)) is None:
+                continue
+            if message.error():  # the end of the partition
+                if message.partition() == 0:
+                    processed.extend(each.value() for each in batch)
+                    batch.clear()
+                consumer.commit(offsets=[TopicPartition("orders", message.partition(), message.offset())])
+                continue
+            batch.append(message)
+            if message.value() == poison:
+                consumer.seek(TopicPartition("orders", 0, batch[0].offset()))
+                batch.clear()
+                stop.wait(0.1)
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(run)
+        try:
+            yield processed
+        finally:
+            stop.set()
+            running.result()
+
+
 def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster, tmp_path):
     cluster = filed_cluster(1).start()
     cluster.create_topic("orders", 2)
@@ -193,11 +226,12 @@ def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster
     earlier = Producer(options | {"transactional.id": "orders-1"})
     earlier.init_transactions(WAIT_SECONDS)
     earlier.begin_transaction()
-    for number in NUMBERS[:6]:
-        earlier.produce("orders", number, partition=0, timestamp=now_ms - 300_000)
+    orders = [b"order " + number for number in NUMBERS]
+    for order in orders[:6]:
+        earlier.produce("orders", order, partition=0, timestamp=now_ms - 300_000)
     earlier.commit_transaction(WAIT_SECONDS)
     eventually(lambda: cluster.records("orders"), "the marker is written at offset 6")
-    cluster.produce("orders", "not an order", *NUMBERS[8:], partition=0, timestamp=now_ms - 300_000)
+    cluster.produce("orders", "not an order", *orders[8:], partition=0, timestamp=now_ms - 300_000)
     producer = Producer(options | {"transactional.id": "payments-1"})
     producer.init_transactions(WAIT_SECONDS)
     producer.begin_transaction()
@@ -212,31 +246,22 @@ def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster
     )
 
     with consumer_of(cluster, "billing") as consumer:
-        places = [TopicPartition("orders", 0, 6), TopicPartition("orders", 1, 0)]
+        places = [TopicPartition("orders", 0, 4), TopicPartition("orders", 1, 0)]
         consumer.commit(offsets=places, asynchronous=False)
-        consumer.subscribe(["orders"])
-        eventually(lambda: consumer.poll(0.1) is not None, "the member has its partitions")
-        reader.repeats("kbroker group list")
-        reader.repeats("kbroker group describe")
-        reader.types("kbroker consume")
-    reader.types("kbroker group reset-offsets")
-    reader.types("kbroker transaction abort")
-    reader.types("kbroker transaction find-hanging")
-
-    with consumer_of(cluster, "billing") as consumer:
-        consumer.subscribe(["orders"])
-        read, ends = [], {}
-        while ends != {0: 100, 1: 2}:
-            message = consumer.poll(WAIT_SECONDS)
-            if message.error():
-                ends[message.partition()] = message.offset()
-            else:
-                read.append(message.value())
-        consumer.commit(offsets=[TopicPartition("orders", *end) for end in ends.items()], asynchronous=False)
-        assert "waits" not in reader.types("kbroker group describe")
+        with handling_batches(consumer, b"not an order") as processed:
+            reader.repeats("kbroker group list")
+            reader.repeats("kbroker group describe")
+            reader.types("kbroker consume")
+            reader.types("kbroker consume")
+            reader.types("kbroker produce")
+            assert [] == processed
+            reader.types("kbroker group reset-offsets")
+            reader.types("kbroker transaction abort")
+            reader.types("kbroker transaction find-hanging")
+            eventually(lambda: processed, equals=[*orders[8:], *orders[4:6]], limit_s=WAIT_SECONDS)
+            assert "waits" not in reader.repeats("kbroker group describe")
 
     reader.has_finished()
-    assert NUMBERS[8:] == read
 
 
 def test_an_upgrade_is_taken_back_until_the_cluster_has_used_a_new_level(filed_cluster, tmp_path):

@@ -1,4 +1,4 @@
-"""Resetting a group's offsets after a preview, and deleting a group."""
+"""Resetting a group's offsets after a preview, and deleting a group. `running_resets` resets a group with members."""
 
 from __future__ import annotations
 
@@ -13,15 +13,21 @@ from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.deletions import plan_group_deletion
 from kbroker.client.errors import ClientError
+from kbroker.client.position_text import text_of
+from kbroker.client.positions import BEGINNING, END
 from kbroker.client.resets import NothingCommitted, Reset, check_topics, obstacle_to_reset, plan_reset
+from kbroker.client.running_resets import OutdatedPreview, plan_running_reset
 from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, INT64_MAX, Page
+from kbroker.console.pages import running_resets
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import position_of
 from kbroker.sizes import counted
 
-_FIELDS = ("to", "by", "topic", "partition")
+_FIELDS = ("to", "by", "topic", "partition", "uncommitted")
+# The positions that the user can choose for a running group's other partitions that have no committed offset.
+_UNCOMMITTED = {"beginning": BEGINNING, "end": END}
 # The previewed (topic, partition, offset) list. The form sends it back because a position such as "end" or "15m" could
 # resolve to different offsets by the time the user confirms.
 _Previewed = list[
@@ -36,34 +42,63 @@ _Previewed = list[
 async def reset(page: Page) -> Response:
     """Show the offset reset form, or its preview. After confirmation, commit the previewed offsets."""
     await group_of(page)  # check that the group exists, since a commit would create a mistyped group
-    plan = None
+    plan, outdated = None, None
     with page.attempt():
-        if page.is_post and "confirmed" in page.fields and (done := await _execute(page)):
-            return done
+        try:
+            if page.is_post and "confirmed" in page.fields and (done := await _execute(page)):
+                return done
+        except OutdatedPreview as error:
+            outdated = str(error)
         if (page.text("to") or page.text("by")) and not page.text("edit"):
             planned = await _plan(page)
-            await _declare(page, planned.old, planned.new)
+            await _declare(page, planned.old, planned.new, is_running=planned.has_members)
             plan = planned
     if plan is None:
         topics = sorted({topic for topic, _ in await groups.committed(page.cluster, page.name)})
         return page.render("reset.html", plan=None, topics=topics)
     asked = {name: page.text(name) for name in _FIELDS}
-    previewed = msgspec.json.encode([(*place, at) for place, at in plan.new.items()]).decode()
+    hidden = asked | {"previewed": _encoded(plan.new)}
+    if plan.has_members:
+        hidden["previewed_from"] = _encoded(
+            {place: plan.old[place] for place in plan.new if place in plan.old}
+        )
     return page.render(
         "reset.html",
         plan=plan,
-        hidden=asked | {"previewed": previewed},
-        command=_command(page),
+        outdated=outdated,
+        hidden=hidden,
+        command=None if plan.has_members else _command(page),
         edit=address("groups", page.name, "reset", **asked, edit=1),
+        choices={
+            name: address("groups", page.name, "reset", **asked | {"uncommitted": name})
+            for name in _UNCOMMITTED
+        },
     )
 
 
-async def _declare(page: Page, old: Mapping[Place, int], new: Mapping[Place, int]) -> None:
-    """Tie the confirmation to the reset's topics, and to the offsets from which it moves the group."""
+def _encoded(offsets: Mapping[Place, int]) -> str:
+    return msgspec.json.encode([(*place, at) for place, at in offsets.items()]).decode()
+
+
+def _decoded(page: Page, field: str) -> dict[Place, int]:
+    try:
+        offsets = msgspec.json.decode(page.fields.get(field, ""), type=_Previewed)
+    except msgspec.DecodeError:
+        raise ClientError("the form has not been previewed. Press Preview first") from None
+    return {(topic, index): at for topic, index, at in offsets}
+
+
+async def _declare(
+    page: Page, old: Mapping[Place, int], new: Mapping[Place, int], *, is_running: bool
+) -> None:
+    """Tie the confirmation to the reset's topics, and to the offsets from which it moves a stopped group.
+
+    A running group keeps committing, so its confirmation is tied only to the fact that it runs.
+    """
     topic_ids = await check_topics(page.cluster, page.name, new)
     page.forget_shown()
     page.concerns(topic_ids)
-    page.shows([(place, old.get(place)) for place in sorted(new)])
+    page.shows("running" if is_running else [(place, old.get(place)) for place in sorted(new)])
 
 
 async def _plan(page: Page) -> Reset:
@@ -71,9 +106,15 @@ async def _plan(page: Page) -> Reset:
     if where is not None and shift is not None:
         raise ClientError("fill in either a position or a number of offsets to shift by, not both")
     try:
-        return await plan_reset(page.cluster, page.name, await _chosen(page), where or shift or 0)
+        plan = await plan_reset(page.cluster, page.name, await _chosen(page), where or shift or 0)
     except NothingCommitted as error:
         raise ClientError(f"{error}. Specify a topic and a position") from None
+    if not plan.has_members:
+        return plan
+    uncommitted = _UNCOMMITTED.get(page.text("uncommitted"))
+    return await plan_running_reset(
+        page.cluster, page.name, plan, is_shift=where is None, uncommitted=uncommitted
+    )
 
 
 async def _chosen(page: Page) -> list[Place] | None:
@@ -88,18 +129,27 @@ async def _chosen(page: Page) -> list[Place] | None:
 
 
 async def _execute(page: Page) -> Response | None:
-    """Commit the previewed offsets. Return None without a change if the preview is outdated."""
-    try:
-        previewed = msgspec.json.decode(page.fields.get("previewed", ""), type=_Previewed)
-    except msgspec.DecodeError:
-        raise ClientError("the form has not been previewed. Press Preview first") from None
-    if obstacle := await obstacle_to_reset(page.cluster, page.name):
-        raise ClientError(obstacle)
-    new = {(topic, index): at for topic, index, at in previewed}
+    """Apply the previewed offsets. Return None or raise OutdatedPreview, without a change, if the preview is outdated."""
+    new, is_running = (
+        _decoded(page, "previewed"),
+        await obstacle_to_reset(page.cluster, page.name) is not None,
+    )
     old = {place: each.offset for place, each in (await groups.committed(page.cluster, page.name)).items()}
-    await _declare(page, old, new)
+    await _declare(page, old, new, is_running=is_running)
+    if is_running != ("previewed_from" in page.fields):
+        raise OutdatedPreview(
+            f"the group's consumers have {'started' if is_running else 'stopped'} since the preview"
+        )
     if not page.is_confirmed:
         return None
+    if is_running:
+        previewed = _decoded(page, "previewed_from")
+        # A page can stay open while someone else rewinds the group. The coordinator checks only for forward progress.
+        if any(old.get(place, -1) < min(at, new.get(place, -1)) for place, at in previewed.items()):
+            raise OutdatedPreview(
+                "the group has moved back since the preview, so the reset would skip more records"
+            )
+        return await running_resets.start(page, previewed, new)
     command = _command(page)
     await groups.commit(page.cluster, page.name, new)
     sentence = f"Reset {page.name} in {counted(len(new), 'partition')}."
@@ -110,19 +160,9 @@ async def _execute(page: Page) -> Response | None:
 def _command(page: Page) -> str:
     topic = ":".join(filter(None, (page.text("topic"), page.text("partition"))))
     options = ["--topic", topic] if topic else []
-    options += ["--to", _position_text(page)] if page.text("to") else ["--by", page.text("by")]
-    return page.commands.of("group reset-offsets", page.name, *options, "--execute")
-
-
-def _position_text(page: Page) -> str:
-    """Return the value for `--to`.
-
-    A time becomes epoch seconds, so that it means the same wherever and whenever it is run.
-    """
     where = position_of(page, "to")
-    if where is None or where.time_ms is None or where.time_ms < 0:
-        return page.text("to")
-    return f"@{where.time_ms // 1000}.{where.time_ms % 1000:03}"
+    options += ["--to", text_of(where)] if where is not None else ["--by", page.text("by")]
+    return page.commands.of("group reset-offsets", page.name, *options, "--execute")
 
 
 async def delete(page: Page) -> Response:
