@@ -9,7 +9,7 @@ from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.committed_offsets import GroupInUse
 from kbroker.groups.context import GroupEnvironment
-from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Now
+from kbroker.groups.events import Answer, Commit, Described, Effect, FetchedOffsets, Fetcher, Listed, Now
 
 if TYPE_CHECKING:
     from kbroker.coordination.record_building import Record
@@ -64,6 +64,29 @@ class Group(GroupInUse, Protocol):
 
     def described(self) -> Described:
         """Return the group's entry for DescribeGroups, which is an error unless the group is classic."""
+
+
+class Reset(Protocol):
+    """A reset of a running group's offsets, as the group's shard sees it. `running_reset` implements it."""
+
+    @property
+    def is_in_progress(self) -> bool:
+        """Whether the reset has no result yet."""
+
+    def advance(self) -> None:
+        """Take the next step, if the group's latest event allows one."""
+
+    def forget(self) -> None:
+        """End the reset, and remove it from its group."""
+
+    def note_fetch(self, fetcher: Fetcher, fetched: FetchedOffsets) -> None:
+        """Record the response to an OffsetFetch that names its partitions."""
+
+    def note_commit(self, commit: Commit) -> None:
+        """Record a commit that the group has accepted."""
+
+    def note_marker(self, producer_id: int, is_commit: bool) -> None:
+        """Record the end of a producer's transaction."""
 
 
 class Opened(NamedTuple):

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kbroker.cooperative import PAUSE, Work, as_long_as, run_now, slices
 from kbroker.coordination.failures import client_error_of
@@ -38,7 +38,7 @@ from kbroker.groups.events import (
     Write,
     Written,
 )
-from kbroker.groups.group import Group, Kind, Opened
+from kbroker.groups.group import Group, Kind, Opened, Reset
 from kbroker.groups.group_offsets import GroupOffsets
 from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
@@ -48,9 +48,6 @@ from kbroker.groups.write_behind import Waiter, WriteBehind
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import EndMarker
-
-if TYPE_CHECKING:
-    from kbroker.groups.running_reset.reset import RunningReset
 
 logger = logs.get_logger("groups")
 
@@ -86,8 +83,8 @@ class HostedGroup:
             queue=shard.context.queue,
             transactional=found.transactional,
         )
-        # The reset of the running group that is in progress or has ended recently. `RunningReset` maintains it.
-        self.reset: RunningReset | None = None
+        # The reset of the running group that is in progress or has ended recently.
+        self.reset: Reset | None = None
         # True if the log may contain records of this group.
         self.in_log = in_log
         # True if the group was deleted, or has moved to another coordinator.
@@ -287,6 +284,11 @@ class HostedGroup:
         if self.reset is not None and not error:
             self.reset.note_commit(commit)
         return error
+
+    def set_reset(self, reset: Reset | None) -> None:
+        """Attach a reset, which will write offsets to the log, or detach it."""
+        self.reset = reset
+        self.in_log = self.in_log or reset is not None
 
     def delete_offsets(self, request: DeleteOffsets) -> None:
         """Delete the requested offsets, except those of topics that the group subscribes to."""
@@ -517,7 +519,7 @@ class GroupShard:
         for hosted in self._awaiting_marker.pop(marker.producer_id, ()):
             hosted.offsets.end_transaction(marker.producer_id, marker.commit)
             if hosted.reset is not None:
-                hosted.reset.outcomes.note_marker(marker.producer_id, marker.commit)
+                hosted.reset.note_marker(marker.producer_id, marker.commit)
             # If the producer's next transaction is already writing offsets, the group must receive the next marker too.
             if hosted.offsets.is_writing_for(marker.producer_id):
                 self.await_marker(marker.producer_id, hosted)

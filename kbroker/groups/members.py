@@ -94,7 +94,7 @@ class Members(Generic[M]):
         # JoinGroup and SyncGroup.
         self.rebalances = Deadlines()
         # Caps the members' rebalance timeouts while partitions are withheld.
-        self.rebalance_timeout_ms_max = inf
+        self._rebalance_timeout_ms_max = inf
         # Why the current event requires a new target assignment, or "" if it does not.
         self.new_cause = ""
         self._group_id, self._kind, self._holdings = group_id, kind, holdings
@@ -221,9 +221,13 @@ class Members(Generic[M]):
         timeout_ms = self._kind.session_timeout_ms(member, self._env.config_of(self._group_id))
         self._sessions.set(member.id, now.monotonic + timeout_ms / 1000)
 
+    def cap_rebalance_timeouts(self, timeout_ms: float) -> None:
+        """Limit the rebalance timeouts that start from now on. inf removes the limit."""
+        self._rebalance_timeout_ms_max = timeout_ms
+
     def await_rebalance(self, member: M, now: Now) -> None:
         """Start a member's rebalance timeout, within which it must revoke its partitions, join or sync."""
-        timeout_ms = min(member.profile.rebalance_timeout_ms, self.rebalance_timeout_ms_max)
+        timeout_ms = min(member.profile.rebalance_timeout_ms, self._rebalance_timeout_ms_max)
         self.rebalances.set(member.id, now.monotonic + timeout_ms / 1000)
 
     def remove_late(self, remove: Callable[[M, str], None], now: Now) -> None:

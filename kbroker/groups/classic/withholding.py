@@ -11,6 +11,8 @@ group's record gets a placeholder member. Its session expires as soon as it is l
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from kbroker.errors import ProtocolError
 from kbroker.groups.committed_offsets import PartitionKey
 from kbroker.groups.events import MemberRecord
@@ -42,10 +44,22 @@ class ClassicWithholding:
     def __init__(self, partitions: frozenset[PartitionKey], timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the longest that a rebalance waits for a member
         # Whether all members of a generation have received an assignment without the partitions.
-        self.is_announced = False
+        self._is_announced = False
         # Whether the leader has sent an assignment that could not be decoded, and so may have contained the partitions.
         self.has_failed = False
         self._partitions = partitions
+
+    def note_announcement(self) -> None:
+        """Record that every member has been sent an assignment without the partitions."""
+        self._is_announced = True
+
+    def is_confirmed_by(self, subscriptions: Iterable[bytes]) -> bool:
+        """Return whether a new generation's subscriptions show that the members have revoked the partitions.
+
+        A member that still owns one has missed its assignment, so the loss must be announced again.
+        """
+        self._is_announced = self._is_announced and not any(map(self.is_owned_in, subscriptions))
+        return self._is_announced
 
     def is_owned_in(self, subscription: bytes) -> bool:
         """Return whether a joining member still owns a withheld partition. Only a cooperative member can."""
@@ -64,7 +78,10 @@ class ClassicWithholding:
             self.has_failed = True
             return assignment
         read = m.read(m.ConsumerProtocolAssignment, assignment)
-        for each in read.assigned_partitions:
-            each.partitions = [at for at in each.partitions if (each.topic, at) not in self._partitions]
-        read.assigned_partitions = [each for each in read.assigned_partitions if each.partitions]
-        return m.write(read, m.version_of(assignment))
+        topics = [
+            m.TopicPartition(topic=each.topic, partitions=kept)
+            for each in read.assigned_partitions
+            if (kept := [at for at in each.partitions if (each.topic, at) not in self._partitions])
+        ]
+        reduced = m.ConsumerProtocolAssignment(assigned_partitions=topics, user_data=read.user_data)
+        return m.write(reduced, m.version_of(assignment))

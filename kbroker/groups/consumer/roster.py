@@ -86,6 +86,10 @@ class Roster:
         step = reconcile if self.withholding is None else self.withholding.reconcile
         return member._replace(current=step(member.current, epoch, wanted, owned, self.holders.is_held))
 
+    def withhold(self, withholding: ConsumerWithholding | None) -> None:
+        """Make `step` leave out the withheld partitions, or end that."""
+        self.withholding = withholding
+
     def common_protocol(self, names: Iterable[str]) -> str | None:
         """Return the first protocol in `names` that all classic members support, or None."""
         return next((name for name in names if self._protocols[name] == self.classic), None)

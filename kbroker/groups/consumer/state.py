@@ -246,12 +246,12 @@ class GroupState:
 
     def withhold(self, withholding: ConsumerWithholding | None, now: Now) -> None:
         """Begin to withhold partitions, or end that if `withholding` is None."""
-        self.roster.withholding = withholding
-        self.members.rebalance_timeout_ms_max = inf if withholding is None else withholding.timeout_ms
+        self.roster.withhold(withholding)
+        self.members.cap_rebalance_timeouts(inf if withholding is None else withholding.timeout_ms)
         if withholding is not None:
             withholding.begin(self.members, now)
             self.advance_epoch(now)
-            withholding.epoch = self.target.group_epoch
+            withholding.last_until(self.target.group_epoch)
 
     def awaits_target(self, member: Member) -> bool:
         """Return whether the member is about to get a new target assignment."""

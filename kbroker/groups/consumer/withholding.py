@@ -24,7 +24,7 @@ class ConsumerWithholding:
 
     def __init__(self, partitions: Assignment, timeout_ms: int) -> None:
         self.timeout_ms = timeout_ms  # the longest that the group waits for a member
-        self.epoch = 0  # the first epoch in which the partitions may be assigned again, which the group sets
+        self._epoch = 0
         self._partitions = partitions
 
     def begin(self, members: Members[Member], now: Now) -> None:
@@ -41,9 +41,13 @@ class ConsumerWithholding:
                 members.rebalances.set(member.id, now.monotonic + self.timeout_ms / 1000)
         members.rebalance_for(None, "offsets are reset")
 
+    def last_until(self, epoch: int) -> None:
+        """Set the first epoch in which the partitions may be assigned again."""
+        self._epoch = epoch
+
     def has_released(self, target_epoch: int, is_held: Callable[[bytes, int], bool]) -> bool:
         """Return whether no member holds any of the partitions, and the next holder would get them in a new epoch."""
-        return target_epoch >= self.epoch and not any(
+        return target_epoch >= self._epoch and not any(
             is_held(topic_id, at) for topic_id, some in self._partitions.items() for at in some
         )
 

@@ -41,7 +41,7 @@ def check(hosted: HostedGroup, request: ResetRunningGroupRequest) -> Verdict:
     members = holdings(hosted.group, hosted.shard.context.env.topics)
     if reason := why_unsupported(hosted.group, members):
         return Verdict(ResetState.UNSUPPORTED, reason, [], [])
-    if hosted.reset is not None and hosted.reset.state is ResetState.REVOKING:
+    if hosted.reset is not None and hosted.reset.is_in_progress:
         return Verdict(ResetState.BUSY, "", [], [])
     holder_of = holders(members)
     places = [(each.topic, each.partition) for each in request.offsets]

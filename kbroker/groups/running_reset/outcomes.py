@@ -8,6 +8,7 @@ has fetched yet. Such a commit is reported, but never refused.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from kbroker.groups.committed_offsets import PartitionKey
@@ -16,10 +17,23 @@ from kbroker.groups.running_reset.members import Holding, holders
 from kbroker.protocol.messages.own import ResetMember, ResetPartition
 
 
+@dataclass(slots=True)
+class Outcome:
+    """The progress of one partition. `ResetPartition` explains the fields."""
+
+    offset: int
+    old_offset: int
+    former_holder: ResetMember | None
+    is_fetched: bool = False
+    first_commit: int = -1
+    conflicting_commit: int = -1
+    conflicting_member: ResetMember | None = None
+
+
 class _Committed(NamedTuple):
     """An accepted commit in one partition of the reset."""
 
-    partition: ResetPartition
+    partition: Outcome
     offset: int
     is_conflict: bool
     member: ResetMember | None  # set only for a conflict
@@ -29,8 +43,9 @@ class Outcomes:
     """The partitions of one reset. `members` lists the group's current members, which is costly in a large group."""
 
     def __init__(self, partitions: list[ResetPartition], members: Callable[[], list[Holding]]) -> None:
-        self.partitions: Mapping[PartitionKey, ResetPartition] = {
-            (each.topic, each.partition): each for each in partitions
+        self.partitions: Mapping[PartitionKey, Outcome] = {
+            (each.topic, each.partition): Outcome(each.offset, each.old_offset, each.former_holder)
+            for each in partitions
         }
         self._members = members
         # The latest commit of each open transaction, by producer id and partition.
@@ -40,11 +55,28 @@ class Outcomes:
         """Return the partitions with their current holders."""
         members = self._members()
         holder_of, ids = holders(members), {each.member.member_id for each in members}
-        for place, each in self.partitions.items():
-            former = each.former_holder
-            each.holder = holder_of.get(place)
-            each.is_former_holder_gone = former is not None and former.member_id not in ids
-        return list(self.partitions.values())
+        return [
+            ResetPartition(
+                topic=topic,
+                partition=at,
+                offset=each.offset,
+                old_offset=each.old_offset,
+                is_fetched=each.is_fetched,
+                first_commit=each.first_commit,
+                conflicting_commit=each.conflicting_commit,
+                conflicting_member=each.conflicting_member,
+                former_holder=each.former_holder,
+                is_former_holder_gone=each.former_holder is not None
+                and each.former_holder.member_id not in ids,
+                holder=holder_of.get((topic, at)),
+            )
+            for (topic, at), each in self.partitions.items()
+        ]
+
+    def note_write(self, replaced: list[int]) -> None:
+        """Record the offsets that the write replaces, in the order of `partitions`."""
+        for each, old in zip(self.partitions.values(), replaced, strict=True):
+            each.old_offset = old
 
     def note_fetch(self, fetcher: Fetcher, fetched: FetchedOffsets) -> None:
         """Record the new offsets that an OffsetFetch returns to the member that holds their partitions."""

@@ -61,12 +61,17 @@ class RunningReset:
         self._is_submitted = False  # whether the new offsets have been passed to the log
         self._timer = self._after(RESET_TIMEOUT_SECONDS, self._time_out)
 
+    @property
+    def is_in_progress(self) -> bool:
+        """Whether the reset has no result yet."""
+        return self.state is ResetState.REVOKING
+
     def start(self) -> None:
         """Become the group's reset, in place of one that has ended."""
         hosted = self._hosted
         if hosted.reset is not None:
             hosted.reset.forget()
-        hosted.reset = self
+        hosted.set_reset(self)
         logger.info(
             "offset reset started", group=hosted.group.group_id, partitions=len(self.outcomes.partitions)
         )
@@ -82,7 +87,7 @@ class RunningReset:
         else:
             self._end(ResetState.CANCELLED, ErrorCode.NOT_COORDINATOR, "the coordinator has moved")
         self._timer.cancel()
-        self._hosted.reset = None
+        self._hosted.set_reset(None)
 
     # -- Carrying out the reset
 
@@ -123,10 +128,7 @@ class RunningReset:
 
     def _write(self) -> None:
         partitions = self.outcomes.partitions
-        for each, old in zip(
-            partitions.values(), latest_offsets(self._hosted, list(partitions)), strict=True
-        ):
-            each.old_offset = old
+        self.outcomes.note_write(latest_offsets(self._hosted, list(partitions)))
         self._is_submitted = True
         writes = self._commit({place: each.offset for place, each in partitions.items()})
         self._hand_back()
@@ -148,7 +150,6 @@ class RunningReset:
         ]
         for some in slices(entries):
             writes.append(written := Awaited[CommitResult]())
-            self._hosted.in_log = True
             self._hosted.offsets.commit(Commit(written, -1, "", None, tuple(some)), lambda _: ErrorCode.NONE)
         return writes
 
@@ -209,6 +210,10 @@ class RunningReset:
         """Record a commit that the group has accepted."""
         if self._is_submitted:
             self.outcomes.note_commit(commit)
+
+    def note_marker(self, producer_id: int, is_commit: bool) -> None:
+        """Record the end of a producer's transaction."""
+        self.outcomes.note_marker(producer_id, is_commit)
 
 
 def _first_error(writes: list[Awaited[CommitResult]]) -> Steps[ErrorCode]:

@@ -61,13 +61,10 @@ class Revocation:
         if withholding.has_failed:
             raise CannotWithhold(UNDECODABLE)
         if group.is_synced:
-            withholding.is_announced = True
+            withholding.note_announcement()
             self._hosted.handle(Withhold(withholding))
-        if not withholding.is_announced or group.state is not GroupState.COMPLETING:
-            return False
         subscriptions = (each.metadata(group.protocol_name) for each in group.each_member())
-        withholding.is_announced = not any(map(withholding.is_owned_in, subscriptions))
-        return withholding.is_announced
+        return group.state is GroupState.COMPLETING and withholding.is_confirmed_by(subscriptions)
 
     def end(self) -> None:
         """Let the group hand the partitions out again."""

@@ -328,7 +328,7 @@ RESET_TIMEOUT_SECONDS = 120
 
 
 class ResetAction(IntEnum):
-    """What a ResetRunningGroup request asks for."""
+    """The operation that a ResetRunningGroup request asks for."""
 
     VALIDATE = 0  # make the checks of START, and change nothing
     START = 1  # acts as STATUS if the reset has already started on this coordinator
@@ -336,7 +336,7 @@ class ResetAction(IntEnum):
 
 
 class ResetState(StrEnum):
-    """Why the reset of a running group is refused, or how far it has come."""
+    """The stage of a running group's reset, or the reason for refusing it."""
 
     UNSUPPORTED = "unsupported"  # refused: partitions cannot be withheld from this kind of group
     BUSY = "busy"  # refused: another reset is in progress

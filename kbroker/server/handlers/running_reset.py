@@ -71,7 +71,7 @@ def _authorize(call: Call, topics: Iterable[str]) -> None:
 def _respond(services: Services, call: Call, request: ResetRunningGroupRequest) -> ResetRunningGroupResponse:
     """Check and start the reset, or report on it. This does not yield, so the group cannot change in between."""
     hosted = services.groups.hosted(request.group_id)
-    reset = None if hosted is None else hosted.reset
+    reset = hosted.reset if hosted is not None and isinstance(hosted.reset, RunningReset) else None
     if request.action != ResetAction.VALIDATE and reset is not None and reset.id == request.reset_id:
         _authorize(call, (topic for topic, _ in reset.outcomes.partitions))
         return _status(reset)
