@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from kbroker.cli.common import Session
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.topics import CreateTopicsRequest
 from kbroker.provisioning import applying, provisioner, subjects
 from kbroker.testing import Broker, Cluster, SchemaRegistry
@@ -528,6 +529,29 @@ def test_a_topic_that_is_created_during_the_other_changes_is_not_deleted(
     assert {f"{shop}new", f"{shop}{name}"} == {each for each in broker.topics() if each.startswith(shop)}
 
 
+@pytest.mark.parametrize("is_error", [False, True], ids=["silent leader", "error"])
+def test_a_topic_whose_records_cannot_be_counted_is_not_taken_for_empty(
+    applied, broker, shop, monkeypatch, is_error
+):
+    async def without_the_last(*arguments, known_offsets=provisioner.admin.known_offsets):
+        if is_error:
+            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR)
+        found = await known_offsets(*arguments)
+        return {place: offset for place, offset in found.items() if place[1] == 0}
+
+    async def failing_afterwards(*arguments, apply=applying.apply):
+        monkeypatch.setattr(provisioner.admin, "known_offsets", without_the_last)
+        return await apply(*arguments)
+
+    applied("topics: [{name: shop.old, partitions: 2}]")
+    monkeypatch.setattr(applying, "apply", failing_afterwards)
+
+    done = applied("prefixes: [shop.]\ntopics: [{name: shop.new}]", *ALL_FLAGS, code=1)
+
+    assert ("shop.old may have records" in done.err, f"{shop}old" in broker.topics()) == (True, True)
+    assert "shop.old: an unknown number of records" in applied(NO_TOPICS, "--prune", "--dry-run").err
+
+
 def test_a_topic_that_is_recreated_just_before_its_deletion_stays(applied, broker, shop, monkeypatch):
     async def recreating(*arguments, apply=applying.apply):
         broker.delete_topic(f"{shop}old")
@@ -872,6 +896,22 @@ def test_a_later_file_replaces_single_configs_and_a_refusal_names_both_lines(app
     assert created in applied(FILE, "prod.yaml", "--dry-run").out
     refused = applied(FILE.replace("7d", "a week"), "prod.yaml", code=1).err
     assert "kafka.yaml: line 3 and prod.yaml: line 2: topic shop.orders was rejected" in refused
+
+
+def test_acls_that_the_cluster_would_not_enforce_are_refused_before_anything_changes(
+    applied, cli, monkeypatch
+):
+    async def ignore_the_last(cluster, wanted):
+        return wanted[-1:]
+
+    text = "topics: [{name: shop.a}]\nacls: [{principal: 'User:guest', operations: all, topic: shop.a, deny: true}]"
+    monkeypatch.setattr(provisioner.acls, "ignored", ignore_the_last)
+    assert "this cluster would ignore the ACL DENY" in applied(text, code=1).err
+
+    with Broker() as without_authorizer:
+        done = cli("apply", "kafka.yaml", "-b", without_authorizer.bootstrap_servers, code=1)
+
+        assert ("would not enforce" in done.err, []) == (True, without_authorizer.topics())
 
 
 def test_pruning_needs_a_prefix(applied):

@@ -516,7 +516,7 @@ def test_a_restore_that_fails_at_any_request_opens_nothing_incomplete_and_is_fin
     cli, broker, backup, restore, monkeypatch, how
 ):
     def contents(name):
-        starts = {row[0]: row[2] for row in cli("group", "describe", "workers").rows}
+        starts = {row[0]: row[2] for row in cli("group", "describe", "workers").rows if row[1] == "0"}
         epochs = broker.call(
             lambda node: [each.leader_epoch for each in node.cluster.state.topics[name].partitions]
         )

@@ -560,6 +560,16 @@ def test_no_job_is_sent_while_a_receipt_is_unreadable(queue, cli, resend, monkey
     assert [b"a", b"a"] == queue.values()
 
 
+def test_no_job_is_sent_if_its_receipt_is_refused(broker, queue, cli):
+    queue.fail(b"a")
+    config = {"cleanup.policy": "compact", "max.message.bytes": "150"}
+    broker.create_topic(receipts.topic_of(queue.name), config=config)
+
+    cli("group", "resend", queue.name, "--execute", code=1)
+
+    assert [b"a"] == queue.values("read_uncommitted")
+
+
 def test_a_run_fails_if_its_receipts_are_gone_at_its_end(broker, queue, cli, monkeypatch):
     async def send_and_delete(self, jobs, send_round=run.Run._send_round):
         sent = await send_round(self, jobs)

@@ -5,6 +5,7 @@ import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -72,6 +73,15 @@ def test_a_topic_gets_its_archive_its_local_records_and_its_configs_despite_othe
         assert [*VALUES, "local"] == values(broker)
         former = {"cleanup.policy": "delete", "local.retention.ms": "-1", "remote.log.copy.disable": "true"}
         assert TIERED_SMALL | former == overrides(broker)
+
+
+def test_a_broker_that_rejects_the_tiering_gets_no_records_for_its_disks(saved, monkeypatch):
+    monkeypatch.setattr(target.tiering, "lacks_bucket", AsyncMock(return_value=False))
+    with Broker() as broker:
+        said = restore(broker, saved.folder, code=1).stderr
+
+        assert ("cannot tier it" in said, "--untiered" in said) == (True, True)
+        assert 0 == broker.call(lambda node: node.partitions.hosted("t", 0).log.end)
 
 
 def test_a_topic_without_local_records_is_restored_by_time_and_only_once(saved, tmp_path):

@@ -128,7 +128,7 @@ def test_more_partitions_than_one_step_of_work_get_their_offsets(house):
     assert 1501 == len(house.committed("g"))
 
 
-def test_only_the_stopped_groups_that_committed_last_get_offsets_beyond_the_limit(house, monkeypatch):
+def test_only_the_stopped_groups_that_committed_last_get_offsets_beyond_the_limit(house, monkeypatch, caplog):
     monkeypatch.setattr(group_config, "STOPPED_OFFSETS_MAX", 4)
     for group, commit_ms in {"running": 1, "oldest": 2, "newest": 4, "older": 3}.items():
         reader(house, group, stops=group != "running", offset=house.offset(5, commit_ms=commit_ms))
@@ -137,6 +137,7 @@ def test_only_the_stopped_groups_that_committed_last_get_offsets_beyond_the_limi
 
     started = {each.group_id for each in house.listed()[1] if NEW in house.committed(each.group_id)}
     assert {"running", "newest", "older"} == started
+    assert "groups may skip records in added partitions topic=t groups=1 first=oldest" in caplog.text
 
 
 def test_a_shard_that_is_loading_applies_the_addition_afterwards(house):
@@ -164,7 +165,7 @@ def test_a_shard_that_is_loaded_much_later_does_not_rewind_a_later_group(house):
     [(3, {OLD: 5, NEW: 0}), (int(ADDITION_SECONDS) + 2, {OLD: 5})],
     ids=["briefly", "for long"],
 )
-def test_a_failed_write_is_retried_for_two_minutes(house, monkeypatch, seconds, expected):
+def test_a_failed_write_is_retried_for_two_minutes(house, monkeypatch, caplog, seconds, expected):
     def refuse(*_):
         raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
 
@@ -179,6 +180,7 @@ def test_a_failed_write_is_retried_for_two_minutes(house, monkeypatch, seconds, 
     pass_seconds(house, 2)
 
     assert expected == house.committed("g")
+    assert (NEW not in expected) == ("groups may skip records in added partitions" in caplog.text)
 
 
 def test_a_topic_that_is_deleted_at_once_leaves_no_offsets(house):

@@ -1,11 +1,13 @@
 """A cut-over notices each kind of change at the source up to its last moment, in any topic, partition or group."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
 from kbroker.cli import common, questions
 from kbroker.mirror import following, marks, promotion, side
+from kbroker.mirror.group_sync import GroupSync
 from tests.support.mirrors import begin, commit, run, states, transactional, values
 
 pytestmark = pytest.mark.slow
@@ -110,4 +112,40 @@ def test_a_forced_promotion_asks_with_its_cost_and_opens_nothing_after_a_no(old,
 
     assert "permanently open t, u, v for writing" in asked[0]
     assert "These open transactions will be aborted" in done.stdout
+    assert {"following"} == set(states(mirror).values())
+
+
+def test_a_dry_run_waits_for_a_write_like_the_cut_over(old, mirror, monkeypatch):
+    async def write_meanwhile(self, seconds):
+        await asyncio.to_thread(old.produce, "v", "c", partition=2)
+
+    monkeypatch.setattr(following.Mirror, "sleep", write_meanwhile)
+
+    assert "the topic v is still being written to" in mirror("promote", "--dry-run", code=1).stderr
+
+
+def test_a_transaction_that_is_open_only_in_the_copy_is_not_aborted_by_a_cut_over(old, mirror, monkeypatch):
+    begin(producer := transactional(old, "slow"), ("v", "open", None, 2))  # noqa: F841 -- keeps it open
+    monkeypatch.setattr(promotion, "_topics_in_use", AsyncMock(return_value=[]))
+
+    assert "the copy of v has an open transaction" in mirror("promote", code=1).stderr
+    assert {"following"} == set(states(mirror).values())
+
+
+def test_a_group_whose_use_is_unknown_holds_up_the_cut_over(mirror, monkeypatch):
+    async def unknown_for_h(*arguments, uses=GroupSync.uses):
+        found = await uses(*arguments)
+        return found | {"h": found["h"]._replace(error="its coordinator does not respond")}
+
+    monkeypatch.setattr(GroupSync, "uses", unknown_for_h)
+
+    assert "the group h: its coordinator does not respond" in mirror("promote", code=1).stderr
+
+
+def test_a_forced_promotion_with_a_mistyped_topic_opens_nothing(new, mirror):
+    mirror("follow", "--once")
+
+    done = run(new, "mirror", "promote", "--force", "-t", "t", "-t", "typo", code=1)
+
+    assert "no mirrored topic that matches 'typo'" in done.stderr
     assert {"following"} == set(states(mirror).values())

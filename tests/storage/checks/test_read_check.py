@@ -8,6 +8,7 @@ import pytest
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import split_batches
+from kbroker.seams import FolderSyncFailed
 from kbroker.storage.checks.log_check import LogCheck, Place
 from kbroker.storage.checks.verification import verify
 from kbroker.storage.segments import read_check
@@ -161,7 +162,19 @@ def test_the_logged_offset_leads_past_a_broken_header(caplog):
     assert one.refuses(2)
 
     assert "offset=2 skip_to=8 " in caplog.text
+    assert [8, 8] == [read_check.offset_after_damage(one.log, each, wait=True) for each in (2, 6)]
     assert [8, 10, 12, 14] == one.bases(8)
+
+
+def test_the_offset_after_a_broken_header_is_the_next_indexed_batch_and_skips_no_other():
+    one = Stored(index_interval_bytes=BATCH_BYTES + 1)
+    one.read(0)
+    one.flip(0, 16)
+    assert not one.check()
+
+    # An index entry has the last offset of its batch.
+    assert [5, 5] == [read_check.offset_after_damage(one.log, each, wait=True) for each in (0, 2)]
+    assert (True, [4, 6]) == (one.refuses(4), one.bases(5))
 
 
 def test_consumers_still_skip_a_missing_segment():
@@ -244,6 +257,18 @@ def test_a_power_cut_while_the_mark_is_written_precedes_the_report(keep, operati
     assert "log damaged" not in caplog.text
     assert (16, False) == (one.log.end, one.check())
     assert one.refuses(4)
+
+
+def test_a_failed_fsync_of_the_mark_fails_the_directory(monkeypatch):
+    def fail(folder):
+        raise FolderSyncFailed(errno.EIO, "Input/output error", folder)
+
+    one = Stored()
+    monkeypatch.setattr(one.disk, "sync_dir", fail)
+
+    one.log.mark_damaged()
+
+    assert one.directory.health.failed is not None
 
 
 def test_a_mark_that_cannot_be_written_works_in_memory_and_is_written_later(caplog):
