@@ -399,6 +399,7 @@ def test_a_change_that_timed_out_is_audited_with_its_details_and_a_rejected_one_
     assert [("changed", "details"), ("perhaps changed", "details"), ("not changed", None)] == [
         (call.args[0], call.kwargs.get("details")) for call in auditing.audit.method_calls
     ]
+    assert "INVALID_CONFIG" == auditing.audit.record_refusal.call_args.kwargs["error"]
 
 
 def test_a_repeated_change_is_audited_once_for_each_resource():
