@@ -1031,6 +1031,21 @@ def test_a_hold_on_one_point_keeps_only_its_own_objects():
         assert_listed_points_are_usable(sim)
 
 
+def test_a_held_point_keeps_the_objects_that_an_earlier_point_has_uploaded():
+    with backed_up(options=SWEEPING) as sim:
+        sim.wait(sim.client.create_topic("held"))
+        write(sim, b"uploaded earlier", topic="held")
+        saved(sim)
+        write(sim, b"for the next point")
+        sim.store.stored_at[layout.point_name(saved(sim).point.summary.number)] = float("inf")
+        sim.wait(sim.client.delete_topic("held"))
+
+        swept(sim)
+
+        assert is_in_bucket(sim, b"uploaded earlier")
+        assert_listed_points_are_usable(sim)
+
+
 def test_a_lost_object_is_replaced_although_the_bucket_deletes_nothing():
     with backed_up(options=SWEEPING) as sim:
         sim.store.protected_seconds = 1e6
