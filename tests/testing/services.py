@@ -52,6 +52,7 @@ def kafka_python_service(broker, group, topic):
         from kafka import KafkaConsumer
 
     consumer = KafkaConsumer(topic, group_id=group, **broker.client_config("kafka-python"))
+    consumer.partitions_for_topic(topic)  # avoids a hang of kafka-python 3.0 (docs/reference/client-bugs.md)
 
     def poll():
         return [each.value for some in consumer.poll(1000 * POLL_SECONDS).values() for each in some]
