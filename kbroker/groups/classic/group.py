@@ -444,6 +444,9 @@ class ClassicGroup:
         if to is not NOBODY:
             self._reply(to, JoinResult(ErrorCode.REBALANCE_IN_PROGRESS, member.member_id))
         self._roster.update(member, event.protocols, event.rebalance_timeout_ms, event.session_timeout_ms)
+        if self._withholding is not None:
+            # A reset recognizes the member's OffsetFetch by its client, which changes when a static member restarts.
+            member.set_client(event.client_id, event.client_host)
         self._roster.wait_to_join(member, event.to)
 
     # -- Static membership (KIP-345)

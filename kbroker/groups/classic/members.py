@@ -91,6 +91,10 @@ class Member:
         """Set the end of the member's session."""
         self.expires_at = monotonic
 
+    def set_client(self, client_id: str, client_host: str) -> None:
+        """Replace the client id and address with which the member first joined."""
+        self.client_id, self.client_host = client_id, client_host
+
     def enter_generation(self) -> None:
         """Mark the member as part of a generation, so that it is expected to send heartbeats."""
         self.is_new = False
