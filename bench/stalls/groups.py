@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from bench.stalls.stage import GROUP, LIFE_MS, Stage, Topic, commit, production, scenes, until
+from bench.stalls.stage import GROUP, LIFE_MS, Stage, Topic, check, commit, production, scenes, until
 from bench.streams_groups import Member
 from kbroker.protocol.messages import (
     consumer_groups,
@@ -54,33 +54,47 @@ def classic_group(stage: Stage) -> None:
     stage.start_groups()
     joined = stage.measure("# topics", join("classic", stage.topics), version=WITHOUT_MEMBER_ID)
     member = {"group_id": "classic", "generation_id": joined.generation_id, "member_id": joined.member_id}
-    owned = [consumer_protocol.TopicPartition(topic=wide.name, partitions=wide.partitions)]
-    assignment = consumer_protocol.write(
-        consumer_protocol.ConsumerProtocolAssignment(assigned_partitions=owned), 0
-    )
-    assignments = [groups.SyncGroupRequestAssignment(member_id=joined.member_id, assignment=assignment)]
-    stage.measure(
-        "# partitions",
-        groups.SyncGroupRequest(
-            **member, protocol_type="consumer", protocol_name="range", assignments=assignments
-        ),
-    )
+    stage.measure("# partitions", sync("classic", joined, wide.name, wide.partitions))
     stage.measure("", groups.HeartbeatRequest(**member))
-    stage.measure("# partitions", running_reset("classic", wide))
     stage.measure("that group becomes a consumer group", consumer_heartbeat("classic", "new", [wide.name]))
     leaving = [groups.MemberIdentity(member_id=joined.member_id)]
     stage.measure("", groups.LeaveGroupRequest(group_id="classic", members=leaving))
 
 
-def running_reset(group: str, topic: Topic) -> Message:
-    moved = topic.partitions[: own.RESET_PARTITIONS_MAX]
-    others = topic.partitions[len(moved) :][: own.RESET_PARTITIONS_MAX]
-    return own.ResetRunningGroupRequest(
-        group_id=group,
+def running_reset(stage: Stage) -> None:
+    """The largest reset, beside as many partitions without an offset. The member's departure lets it write."""
+    wide = stage.wide
+    count = min(len(wide.partitions) // 2, own.RESET_PARTITIONS_MAX)
+    stage.start_groups()
+    joined = stage.ask(join("reset", [wide.name]), version=WITHOUT_MEMBER_ID)
+    stage.ask(sync("reset", joined, wide.name, wide.partitions[: 2 * count]))
+    reset = partial(own.ResetRunningGroupRequest, group_id="reset", reset_id=wide.id)
+    start = reset(
         action=own.ResetAction.START,
-        reset_id=topic.id,
-        offsets=[own.ResetOffset(topic=topic.name, partition=index) for index in moved],
-        never_written=[own.ResetPlace(topic=topic.name, partition=index) for index in others],
+        offsets=[own.ResetOffset(topic=wide.name, partition=index) for index in range(count)],
+        never_written=[own.ResetPlace(topic=wide.name, partition=count + index) for index in range(count)],
+    )
+    status, size = reset(action=own.ResetAction.STATUS), f"{count:,} partitions"
+    check("the reset", own.ResetState.REVOKING, stage.measure(f"the start, {size}", start).state)
+    leaving = [groups.MemberIdentity(member_id=joined.member_id)]
+    with stage.measuring(f"ResetRunningGroup: the write and its status, {size}"):
+        stage.ask(groups.LeaveGroupRequest(group_id="reset", members=leaving))
+        until("the reset is written", lambda: stage.ask(status).state == own.ResetState.WRITTEN)
+    stage.ask(groups.DeleteGroupsRequest(groups_names=["reset"]))
+
+
+def sync(group: str, joined: groups.JoinGroupResponse, topic: str, partitions: list[int]) -> Message:
+    owned = [consumer_protocol.TopicPartition(topic=topic, partitions=partitions)]
+    assignment = consumer_protocol.write(
+        consumer_protocol.ConsumerProtocolAssignment(assigned_partitions=owned), 0
+    )
+    return groups.SyncGroupRequest(
+        group_id=group,
+        generation_id=joined.generation_id,
+        member_id=joined.member_id,
+        protocol_type="consumer",
+        protocol_name="range",
+        assignments=[groups.SyncGroupRequestAssignment(member_id=joined.member_id, assignment=assignment)],
     )
 
 
@@ -275,4 +289,4 @@ def join_share_group(
     return ShareSession(stage, group, topic)
 
 
-SCENES = scenes(committed_offsets, classic_group, consumer_group, share_group, streams_group)
+SCENES = scenes(committed_offsets, classic_group, running_reset, consumer_group, share_group, streams_group)
