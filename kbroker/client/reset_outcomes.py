@@ -145,10 +145,27 @@ async def _poll(cluster: Cluster, started: Started) -> Outcome:
         return Outcome(False, summary, _all(started, Result.UNWRITTEN, "the new offset is not written yet"))
     if response.state == ResetState.CANCELLED:
         summary = f"the reset was cancelled: {response.reason}"
-        return Outcome(True, summary, _all(started, Result.UNWRITTEN, "the new offset was not written"))
+        return _cut_off(summary, started, _all(started, Result.UNWRITTEN, "the reset was not carried out"))
     summary = f"the coordinator could not confirm that it wrote the new offsets: {response.reason}"
     text = "the new offset may still take effect. Check the group's offsets before you repeat the reset"
-    return Outcome(True, summary, _all(started, Result.UNKNOWN, text))
+    return _cut_off(summary, started, _all(started, Result.UNKNOWN, text))
+
+
+def _cut_off(summary: str, started: Started, partitions: dict[Place, PartitionOutcome]) -> Outcome:
+    """Return the outcome of a reset without a confirmed write, whose rebalances may have restarted its partitions."""
+    for (topic, index), move in started.moves.items():
+        if move.old is not None:
+            continue
+        text = f"{partitions[topic, index].text}. The partition had no committed offset, so "
+        if move.new == 0:
+            text += "the coordinator may have committed 0 first, to keep the rebalances from skipping records"
+        else:
+            text += (
+                "the rebalances may have made its consumer skip records. To deliver them, reset "
+                f"{topic}:{index} to {move.new}, even if the group has committed there since"
+            )
+        partitions[topic, index] = partitions[topic, index]._replace(text=text)
+    return Outcome(True, summary, partitions)
 
 
 def _all(started: Started, result: Result, text: str) -> dict[Place, PartitionOutcome]:
@@ -183,6 +200,8 @@ async def _may_be_fetched(cluster: Cluster, group: str, unfetched: list[ResetPar
 def _judge(reported: ResetPartition, previewed: Move) -> PartitionOutcome:
     """Return the outcome in a partition whose new offset is written."""
     new, old = reported.offset, None if reported.old_offset < 0 else reported.old_offset
+    if previewed.old is None and old == new == 0:
+        old = None  # the reset itself has committed that offset, before its first rebalance
     if reported.conflicting_commit >= 0:
         result, text = Result.OVERWRITTEN, _overwritten(new, reported.conflicting_commit)
         text += _stop(reported.conflicting_member)
@@ -229,7 +248,7 @@ async def _after_loss(cluster: Cluster, started: Started) -> Outcome:
         "it. This happens when the coordinator moves or restarts, and the group then continues with all of its "
         "partitions"
     )
-    return Outcome(True, summary, partitions)
+    return _cut_off(summary, started, partitions)
 
 
 def _judge_written(last: PartitionOutcome, current: int | None) -> PartitionOutcome:

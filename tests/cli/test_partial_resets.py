@@ -3,11 +3,12 @@
 import pytest
 
 from kbroker.client import resets
+from kbroker.protocol.messages import consumer_protocol as m
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, set_acls
 from tests.support.peers import free_ports
 from tests.support.raw_client import RawClient, address_of
-from tests.support.raw_groups import commit, committed
+from tests.support.raw_groups import commit, committed, join, subscription
 
 pytestmark = pytest.mark.slow
 BEFORE = {("orders", 0): 1, ("orders", 1): 0, ("payroll", 0): 1}
@@ -28,6 +29,7 @@ def scene(cli, monkeypatch):
     with Broker(AUTHORIZER | options) as broker, RawClient(address_of(broker.bootstrap_servers)) as admin:
         for topic in broker.create_topic("orders", 2), broker.create_topic("payroll"):
             broker.produce(topic, b"x", partition=0)
+        broker.create_topic("secret")
         assert 0 == commit(admin, "ledger", BEFORE)
         rights = allow("READ", "TOPIC", "orders"), allow("DESCRIBE", "TOPIC", "payroll")
         set_acls(admin, *rights, allow("READ", "GROUP", "ledger"))
@@ -52,6 +54,30 @@ def test_a_reset_with_an_unreadable_topic_changes_nothing_and_names_the_missing_
         assert "you are not authorized to read payroll" in words
         assert "kbroker acl allow User:anne read --topic payroll --group ledger" in words
 
+    assert BEFORE == committed(admin, "ledger")
+
+
+def test_a_running_reset_needs_the_same_permission(scene):
+    reset, admin = scene
+    join(admin, "ledger", topics=subscription("orders"))
+
+    for words in reset("--running", code=0), reset("--running", "--execute", code=1):
+        assert "you are not authorized to read payroll" in words
+
+    assert BEFORE == committed(admin, "ledger")
+
+
+def test_a_running_reset_does_not_name_an_unreadable_topic_that_it_would_change(scene):
+    reset, admin = scene
+    held = m.ConsumerProtocolAssignment(
+        assigned_partitions=[m.TopicPartition(topic="secret", partitions=[0])]
+    )
+    join(admin, "ledger", m.write(held, 0), topics=subscription("orders", "secret"))
+
+    words = reset("--topic", "orders", "--running", "--execute", code=1)
+
+    assert "--running" not in reset("--topic", "orders", code=0)
+    assert (True, False) == ("another topic that the group reads" in words, "secret" in words), words
     assert BEFORE == committed(admin, "ledger")
 
 

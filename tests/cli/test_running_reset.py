@@ -16,11 +16,14 @@ from confluent_kafka import Consumer, TopicPartition
 from kbroker.cli import running_reset
 from kbroker.client import reset_outcomes, running_resets
 from kbroker.client.connection import Connection
-from kbroker.client.errors import Disconnected
-from kbroker.protocol.messages.own import ResetAction, ResetRunningGroupRequest
+from kbroker.client.errors import Disconnected, GivenUp
+from kbroker.protocol.messages import consumer_protocol as m
+from kbroker.protocol.messages.own import ResetAction, ResetRunningGroupRequest, ResetState
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 from tests.support.peers import Endpoint
+from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_groups import join, subscription
 from tests.support.raw_share import Queue
 from tests.support.raw_streams import RawStreamer, StreamsScene, settle, word_count
 from tests.support.waiting import eventually
@@ -130,12 +133,16 @@ def reset(cli):
     return run
 
 
-@pytest.fixture
-def blocked(start):
-    """An application that does not give up its partitions until the test sets `may_revoke`."""
-    application = start({0: 2, 1: 5})
+def block(application):
+    """Keep an application from giving up its partitions until the test sets `may_revoke`."""
     application.is_revoking, application.may_revoke = threading.Event(), threading.Event()
     application.on_revoke = lambda _: (application.is_revoking.set(), application.may_revoke.wait(LIMIT_S))
+    return application
+
+
+@pytest.fixture
+def blocked(start):
+    application = block(start({0: 2, 1: 5}))
     yield application
     application.may_revoke.set()
 
@@ -433,6 +440,92 @@ def test_a_cancelled_reset_prints_no_offsets(broker, blocked, reset):
         deleted.result()
 
     assert ("", True) == (failed.out, "Error: the reset was cancelled: " in failed.err)
+
+
+@pytest.mark.parametrize(
+    ("to", "detail"),
+    [
+        (0, "the coordinator may have committed 0 first"),
+        (3, "may have made its consumer skip records. To deliver them, reset {}:0 to 3, even if"),
+    ],
+)
+def test_a_reset_that_is_cut_off_says_what_became_of_a_partition_without_an_offset(
+    broker, start, reset, to, detail
+):
+    application = block(start({1: 5}))
+
+    with ThreadPoolExecutor(1) as pool:
+        restarted = pool.submit(lambda: application.is_revoking.wait(LIMIT_S) and broker.restart())
+        failed = reset(application, to, "--running", "--execute", "-o", "json", code=1)
+        restarted.result()
+    application.may_revoke.set()
+
+    assert detail.format(application.name) in failed.json["offsets"][0]["detail"]
+    assert (None if to else 0) == offsets_of(broker, application).get(0)
+
+
+def test_the_offset_0_that_a_reset_commits_first_is_not_reported_as_the_groups(start, reset):
+    application = start({1: 5})
+
+    done = reset(application, 0, "--running", "--execute", "-o", "json").json
+
+    [row] = done["offsets"]
+    assert (None, False) == (row["from"], "had committed" in row["detail"])
+
+
+def test_a_write_that_is_not_confirmed_is_reported_as_unknown(start, reset, monkeypatch):
+    application, ask = start({0: 2, 1: 5}), reset_outcomes.ask_coordinator
+
+    async def time_out(cluster, request):
+        response = await ask(cluster, request)
+        if response.state == ResetState.WRITTEN:
+            response.state, response.reason = ResetState.UNCONFIRMED, "it timed out"
+        return response
+
+    monkeypatch.setattr(reset_outcomes, "ask_coordinator", time_out)
+
+    failed = reset(application, 3, "--running", "--execute", "-o", "json", code=1)
+
+    [row] = failed.json["offsets"]
+    assert (False, "unknown") == (failed.json["verified"], row["result"])
+    assert "the new offset may still take effect" in row["detail"]
+    assert "the coordinator could not confirm that it wrote the new offsets: it timed out" in failed.err
+
+
+def test_a_coordinator_that_cannot_be_reached_after_the_start_fails_the_command(start, reset, monkeypatch):
+    async def fail(*_):
+        raise GivenUp("the coordinator is down")
+
+    application = start({0: 2, 1: 5})
+    monkeypatch.setattr(reset_outcomes, "ask_coordinator", fail)
+    monkeypatch.setattr(reset_outcomes, "RETRY_SECONDS_MAX", 0)
+
+    failed = reset(application, 3, "--running", "--execute", "-o", "json", code=1)
+
+    [row] = failed.json["offsets"]
+    assert (False, "unknown") == (failed.json["verified"], row["result"])
+    assert "the result of the reset cannot be checked: the coordinator is down" in failed.err
+    eventually(lambda: application.offsets_in(0)[5:], equals=[3, 4])
+
+
+def test_a_holder_that_was_removed_is_named(cli, broker, topic, monkeypatch):
+    held = m.ConsumerProtocolAssignment(assigned_partitions=[m.TopicPartition(topic=topic, partitions=[0])])
+
+    async def outcome_of(cluster, started):
+        member.leave()
+        return await reset_outcomes.outcome_of(cluster, started)
+
+    monkeypatch.setattr(running_reset, "outcome_of", outcome_of)
+    monkeypatch.setattr(reset_outcomes, "FETCH_SECONDS", 0)
+    with RawClient(address_of(broker.bootstrap_servers)) as raw:
+        member = join(raw, topic, m.write(held, 0), topics=subscription(topic))
+        assert 0 == member.commit(topic, 0)
+
+        command = ("group", "reset-offsets", topic, "--to", 0, "--running", "--execute", "-o", "json")
+        [row] = cli(*command, code=1).json["offsets"]
+
+    assert "unfetched" == row["result"]
+    assert f"(member {member.member_id}), which is no longer a member. Restart that consumer" in row["detail"]
 
 
 def test_a_preview_does_not_count_as_a_change(start, reset, on_cluster):

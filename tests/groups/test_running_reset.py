@@ -16,6 +16,7 @@ from kbroker.protocol.messages.own import ResetAction, ResetState
 from kbroker.replication.partition import Partition
 from kbroker.replication.transaction_rules import EndMarker, Permit
 from kbroker.server.handlers.running_reset import handle_reset_running_group
+from tests.support import compacting
 from tests.support.consumer_groups import Consumer, consumer_house
 from tests.support.groups import beat as share_beat
 from tests.support.streams_groups import Streamer, streams_house
@@ -30,11 +31,11 @@ class Reader:
 
     def __init__(self, stage, name, instance_id=None):
         self.stage, self.name, self.instance_id = stage, name, instance_id
-        self.positions = {}
+        self.positions, self.host = {}, "/host"
 
     def take(self, partitions, member_id=None, epoch=-1):
         new = [("t", at) for at in partitions if at not in self.positions]
-        fetcher = Fetcher(member_id, epoch, self.name, "/host")
+        fetcher = Fetcher(member_id, epoch, self.name, self.host)
         found = run_now(self.stage.house.groups.fetching("g", new, fetcher)).offsets
         known = self.positions | {at: offset.offset for (_, at), offset in found.items()}
         self.positions = {at: known.get(at) for at in partitions}
@@ -65,7 +66,7 @@ class Eager(Reader):
             self.positions = {}
         owned = [m.TopicPartition(topic="t", partitions=list(self.positions))]
         metadata = m.write(m.ConsumerProtocolSubscription(topics=["t"], owned_partitions=owned), 1)
-        ids = self.id, self.instance_id, self.name, "/host"
+        ids = self.id, self.instance_id, self.name, self.host
         self.send(
             Join(self.joined, *ids, LONG_MS, LONG_MS, "consumer", (Protocol("range", metadata),), False, True)
         )
@@ -393,6 +394,27 @@ def test_other_partitions_without_an_offset_get_0_before_the_first_rebalance_or_
     assert {1: OLD, 2: 0, 3: 0} == stage.offsets()
 
 
+@each_kind
+@pytest.mark.parametrize("offset", [0, NEW])
+def test_a_partition_without_an_offset_that_is_moved_to_0_has_0_before_the_first_rebalance(kinds, offset):
+    stage = Stage(kinds, committed=[1, 2, 3])
+
+    ask(stage.house, ResetAction.START, {0: offset, 1: 0})
+    stage.house = stage.house.again()
+
+    assert {1: OLD, 2: OLD, 3: OLD} | ({} if offset else {0: 0}) == stage.offsets()
+
+
+def test_offset_0_does_not_replace_a_commit_that_is_being_written():
+    stage = Stage(KINDS["consumer"], committed=[0, 1, 2])
+    holder = stage.holder(3)
+    stage.house.commit("g", {("t", 3): OLD}, generation=holder.epoch, member=holder.id, settle=False)
+
+    stage.start(never_written=[3])
+
+    assert BEFORE == stage.offsets()
+
+
 def test_during_a_rebalance_all_subscribed_partitions_count_as_assigned():
     house = consumer_house(3)
     house.join("g", topics=["t"])
@@ -414,6 +436,18 @@ def test_a_reset_is_known_only_by_its_own_id_and_for_a_limited_time():
     assert ResetState.WRITTEN == stage.status(reset_id=2).state
     stage.run(60, REMEMBERED_SECONDS / 60)
     assert ResetState.UNKNOWN == stage.status(reset_id=2).state
+
+
+def test_a_reset_is_not_forgotten_with_the_one_that_it_replaced():
+    stage = Stage(KINDS["consumer"])
+    stage.start()
+    stage.finish()
+    stage.run(40, REMEMBERED_SECONDS / 60)
+
+    stage.start(0, reset_id=2)
+    stage.run(40, REMEMBERED_SECONDS / 60)
+
+    assert ResetState.WRITTEN == stage.status(reset_id=2).state
 
 
 # -- no partition stays withheld
@@ -634,6 +668,20 @@ def test_a_commit_below_the_new_offset_is_accepted_and_reported(kinds):
     assert (OLD, stage.holder().id) == (each.conflicting_commit, each.conflicting_member.member_id)
 
 
+@pytest.mark.parametrize("kind", [Eager, Cooperative])
+def test_the_fetch_of_a_static_member_counts_after_it_has_moved_to_another_host(kind):
+    stage = Stage((kind, kind), static=True)
+    old = stage.holder()
+    moved = stage.members[stage.members.index(old)] = kind(stage, old.name, old.instance_id)
+    moved.host = "/elsewhere"
+    stage.run(10)
+
+    stage.start()
+
+    [each] = stage.finish().partitions
+    assert (True, "/elsewhere") == (each.is_fetched, each.holder.client_host)
+
+
 def test_a_commit_before_the_fetch_is_accepted_and_reported():
     stage = written_but_not_fetched(KINDS["consumer"])
 
@@ -669,6 +717,30 @@ def test_a_reset_supersedes_pending_transactional_offsets(kinds, reloads):
 
     house = stage.house.again() if reloads else stage.house
     end_transaction(house, commit=True)
+
+    assert NEW == house.committed("g")["t", 0] == house.again().committed("g")["t", 0]
+
+
+@pytest.mark.parametrize("ends_first", [False, True])
+def test_a_superseded_transactional_offset_stays_superseded_after_compaction(ends_first):
+    stage = Stage(KINDS["consumer"])
+    house = stage.house
+    commit_in_transaction(house, OLD + 1)
+    stage.start()
+    stage.finish()
+    if ends_first:
+        end_transaction(house, commit=True)
+        commit_in_transaction(house, OLD + 2)
+        end_transaction(house, commit=False)
+
+    log, records = house.get(GROUPS_TOPIC).log, len(house.log_of("g"))
+    log.roll()
+    house.settle()
+    compacting.compact(house.broker, log)
+    assert len(house.log_of("g")) < records
+    house = house.again()
+    if not ends_first:
+        end_transaction(house, commit=True)
 
     assert NEW == house.committed("g")["t", 0] == house.again().committed("g")["t", 0]
 

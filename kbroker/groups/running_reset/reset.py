@@ -1,7 +1,8 @@
 """`RunningReset`: one reset of the offsets of a group that has members.
 
 1. Offset 0 is committed in the group's other partitions that never held a record. A rebalance would otherwise apply
-   `auto.offset.reset` to them again, and skip the records that arrive meanwhile.
+   `auto.offset.reset` to them again, and skip the records that arrive meanwhile. The same goes for the reset's own
+   partitions that have no offset and are moved to 0, because the reset may end before step 3.
 2. Ordinary rebalances take the partitions from their members, who can commit as usual.
 3. The offsets are written as an ordinary commit, which supersedes the pending offsets of transactions.
 4. The partitions are handed out again, and their new holders fetch the offsets.
@@ -9,7 +10,7 @@
 Steps 3 and 4 begin together. A member learns of a partition only after its new assignment is committed, and that record
 follows the offsets in the same log, so the member cannot fetch the old offset.
 
-A reset lives only in memory. If the coordinator moves before step 3, the reset has not happened.
+A reset lives only in memory. If the coordinator moves before step 3, nothing but step 1 has happened.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kbroker.cooperative import Awaited, Steps, Work, slices
+from kbroker.cooperative import Awaited, Steps, Work, as_long_as, slices
 from kbroker.errors import ErrorCode
 from kbroker.groups.committed_offsets import PartitionKey
 from kbroker.groups.events import Commit, CommitResult, FetchedOffsets, Fetcher, Offset
@@ -78,7 +79,9 @@ class RunningReset:
         self._context.queue.add(
             self._audit_lines(ErrorCode.NONE, "started", self._moves(self._never_written))
         )
-        self._context.queue.add(self._commit_zeros(self._never_written))
+        to_zero = [place for place, each in self.outcomes.partitions.items() if each.offset == 0]
+        zeros = self._commit_zeros(self._never_written + to_zero)
+        self._context.queue.add(as_long_as(lambda: self.is_in_progress, zeros))
 
     def forget(self) -> None:
         """Drop the reset, because it is old or replaced, or because the group is gone from this broker."""
@@ -92,14 +95,16 @@ class RunningReset:
     # -- Carrying out the reset
 
     def _commit_zeros(self, places: list[PartitionKey]) -> Steps[None]:
-        pending = self._hosted.offsets.being_written()
-        error = yield from _first_error(self._commit({place: 0 for place in places if place not in pending}))
-        if error:
-            why = f"offset 0 could not be committed in the partitions that never held a record ({error.name})"
-            self._end(ResetState.CANCELLED, error, why)
-        elif self.state is ResetState.REVOKING:
-            self._revocation = Revocation(self._hosted, frozenset(self.outcomes.partitions), self._topic_ids)
-            self.advance()
+        """Commit 0 in those of the partitions that have no offset, and then begin the revocation."""
+        for some in slices(places):
+            yield len(some)
+            offsets = zip(some, latest_offsets(self._hosted, some), strict=True)
+            writes = self._commit({place: 0 for place, offset in offsets if offset < 0})
+            if error := (yield from _first_error(writes)):
+                why = f"offset 0 could not be committed in the partitions that have no offset ({error.name})"
+                return self._end(ResetState.CANCELLED, error, why)
+        self._revocation = Revocation(self._hosted, frozenset(self.outcomes.partitions), self._topic_ids)
+        self.advance()
 
     def advance(self) -> None:
         """Take the next step, if the group's latest event allows one."""

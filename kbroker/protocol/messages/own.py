@@ -345,7 +345,7 @@ class ResetState(StrEnum):
     READY = "ready"  # the validation found no obstacle
     REVOKING = "revoking"  # started, but not written yet
     WRITTEN = "written"
-    CANCELLED = "cancelled"  # no requested offset was written
+    CANCELLED = "cancelled"  # nothing was written, except offset 0 in partitions that had no offset
     UNCONFIRMED = "unconfirmed"  # the write failed or timed out, but may still take effect
     UNKNOWN = "unknown"  # this coordinator has no reset with the id
 

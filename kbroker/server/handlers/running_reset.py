@@ -40,7 +40,7 @@ def handle_reset_running_group(
         for each in request.offsets:
             _authorize(call, (each.topic,))
             yield 1
-        return _respond(services, call, request)
+        return (yield from _respond(services, call, request))
     except KafkaError as error:
         return ResetRunningGroupResponse(error_code=error.code, error_message=shortened(error.message))
 
@@ -63,13 +63,19 @@ def _check_request(request: ResetRunningGroupRequest) -> None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, why)
 
 
+def _may_read(call: Call, topics: Iterable[str]) -> bool:
+    return all(call.allows(Resource.TOPIC, topic) for topic in dict.fromkeys(topics))
+
+
 def _authorize(call: Call, topics: Iterable[str]) -> None:
-    if not all(call.allows(Resource.TOPIC, topic) for topic in dict.fromkeys(topics)):
+    if not _may_read(call, topics):
         raise denial(Resource.TOPIC)
 
 
-def _respond(services: Services, call: Call, request: ResetRunningGroupRequest) -> ResetRunningGroupResponse:
-    """Check and start the reset, or report on it. This does not yield, so the group cannot change in between."""
+def _respond(
+    services: Services, call: Call, request: ResetRunningGroupRequest
+) -> Work[ResetRunningGroupResponse]:
+    """Check and start the reset, or report on it. The group cannot change between the checks and the start."""
     hosted = services.groups.hosted(request.group_id)
     reset = hosted.reset if hosted is not None and isinstance(hosted.reset, RunningReset) else None
     if request.action != ResetAction.VALIDATE and reset is not None and reset.id == request.reset_id:
@@ -84,7 +90,12 @@ def _respond(services: Services, call: Call, request: ResetRunningGroupRequest) 
         if each.topic not in topics or not 0 <= each.partition < len(topics[each.topic].partitions):
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     verdict = check(hosted, request)
-    _authorize(call, (topic for topic, _ in verdict.uncommitted))
+    if not _may_read(call, (topic for topic, _ in verdict.uncommitted)):
+        raise KafkaError(
+            ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+            "The reset must also commit offsets in another topic that the group reads, and you are not "
+            "authorized to read that topic.",
+        )
     if verdict.state is not ResetState.READY or request.action == ResetAction.VALIDATE:
         return ResetRunningGroupResponse(
             state=verdict.state.value,
@@ -96,6 +107,7 @@ def _respond(services: Services, call: Call, request: ResetRunningGroupRequest) 
         raise audit_log_full(services.node_id)
     reset = RunningReset(hosted, request.reset_id, verdict, partial(call.changed, "GROUP", request.group_id))
     reset.start()
+    yield len(request.offsets)
     return _status(reset)
 
 

@@ -105,12 +105,11 @@ class Deliveries:
             is_current = written.metadata == self.mark(self.replay(partition))
             details = f"a member has committed {written.offset} of {written.metadata} over {before}"
             return self._require(is_current, "reset overwritten", partition, details)
+        if (before, written.offset) == (-1, 0):  # committed before the first rebalance
+            return None
         for move in reversed(self.moves):
             is_open = move.may_be_written and move.replaced is None
             if is_open and (move.partition, move.offset) == (partition, written.offset):
                 move.replaced = before
                 return self._replays[partition].append(Replay(written.offset))
-        is_first_zero = (before, written.offset) == (-1, 0)
-        self._require(
-            is_first_zero, "offset written without a reset", partition, f"{written.offset} over {before}"
-        )
+        self._require(False, "offset written without a reset", partition, f"{written.offset} over {before}")
