@@ -28,7 +28,9 @@ TOKEN = "+123456789+bcde/="
 PROXIED = ("--behind-proxy", "--url", "https://kafka.example.com")
 # Only the paths come from the console's table. The access that each page needs is stated here.
 PROTECTED_PATHS = [
-    path.format(name="t", partition=0, offset=0) for path, *_ in PAGES if path not in ("/login", "/logout")
+    path.format(name="t", partition=0, offset=0, reset="1")
+    for path, *_ in PAGES
+    if path not in ("/login", "/logout")
 ]
 CHANGING_PATHS = [
     "/new-topic",
@@ -228,7 +230,7 @@ def visitor_of(privileged, user):
 def test_a_user_who_logs_in_sees_nothing_with_the_rights_of_the_console_or_of_another_user(privileged):
     names = {"brokers": "0", "schemas": "t-value", "schema-ids": "1"}
     paths = [
-        row.path.format(name=names.get(row.path.split("/")[1], "t"), partition=0, offset=0)
+        row.path.format(name=names.get(row.path.split("/")[1], "t"), partition=0, offset=0, reset="1")
         for row in PAGES
         if not row.path.startswith("/log")
     ]

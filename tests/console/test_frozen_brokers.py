@@ -22,7 +22,7 @@ ONLY_SHORT_WAITS = {
     "client.connection:CONNECT_SECONDS_MAX": NEVER_S,
     "client.connection:ANSWER_SECONDS_MAX": NEVER_S,
 }
-PATHS = [path.format(name="orders", partition=0, offset=0) for path, *_ in PAGES]
+PATHS = [path.format(name="orders", partition=0, offset=0, reset="1") for path, *_ in PAGES]
 GROUP_PATHS = {"/groups/orders", "/groups/orders/reset", "/groups/orders/resend", "/groups/orders/delete"}
 # The pages that Metadata alone answers, and those that ask no broker.
 WITHOUT_OTHER_REQUESTS = {
@@ -33,6 +33,7 @@ WITHOUT_OTHER_REQUESTS = {
     "/topics/orders/add-partitions",
     "/topics/orders/delete",
     "/topics/orders/schemas",
+    "/groups/orders/resets/1",
     "/schemas",
     "/schemas/orders",
     "/schemas/orders/difference",

@@ -327,7 +327,7 @@ def test_looking_creates_no_topic_and_no_group():
         visitor = Visitor.with_link(running.link)
 
         for path, *_ in PAGES:
-            assert 500 > visitor.get(path.format(name="missing", partition=0, offset=0)).status
+            assert 500 > visitor.get(path.format(name="missing", partition=0, offset=0, reset="1")).status
 
         assert "No topics to show" in visitor.get("/topics", internal=1).text
         assert "No groups to show" in visitor.get("/groups").text

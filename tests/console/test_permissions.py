@@ -100,7 +100,7 @@ def test_the_acls_of_a_user_or_a_topic_are_those_of_the_command_line(secured):
 def test_the_commands_that_a_forbidden_page_proposes_open_it(secured, path):
     anne = secured.logged_in("anne")
     name = {"groups": "ledger", "brokers": "0"}.get(path.split("/")[1], "orders")
-    address, granted = f"{path.format(name=name, partition=0, offset=0)}?config=retention.ms", []
+    address, granted = f"{path.format(name=name, partition=0, offset=0, reset='1')}?config=retention.ms", []
 
     while (page := anne.get(address)).status == 403:
         grant = grant_in(page)
