@@ -3,9 +3,10 @@
 A consumer looks up its position after it gets an assignment, and only its next Fetch shows that it has done so. A test
 that waits for a consumer therefore compares the time of a group's latest assignment with the time of each fetch.
 
-Assignments and lookups of the latest offset are rare, so they are always recorded. Fetches are recorded only for the
-topics that somebody has asked about, until nobody has asked for `WATCH_SECONDS`. Otherwise a Fetch does not call this
-module. Nothing here affects a response to a Kafka client.
+Assignments are always recorded. So are lookups of the latest offset, with one entry of limited size for each request,
+because they explain a timeout after the fact. Fetches are recorded only for the topics that somebody has asked about,
+until nobody has asked for `WATCH_SECONDS`. Otherwise a Fetch does not call this module. Nothing here affects a response
+to a Kafka client.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ if TYPE_CHECKING:
 WATCH_SECONDS = 600.0
 # The most watched topics, recorded assignments, recorded lookups, and recorded fetches of all topics together. Beyond
 # each limit, the oldest entry is forgotten.
-TOPICS_MAX, ASSIGNMENTS_MAX, LOOKUPS_MAX, FETCHES_MAX = 100, 1000, 1000, 10_000
+TOPICS_MAX, ASSIGNMENTS_MAX, LOOKUPS_MAX, FETCHES_MAX = 100, 1000, 256, 10_000
+LOOKUP_PARTITIONS_MAX = 100  # the most partitions of one request that are recorded
+
+LatestOffset = tuple[bytes, int, int]  # a topic id, a partition and its latest offset
 
 
 class Reading(NamedTuple):
@@ -46,7 +50,8 @@ class Readers:
         self._clock = clock
         # The time of each group's latest assignment, by shortened group id.
         self._assigned_at: dict[str, float] = {}
-        self._lookups: dict[tuple[str, str, bytes, int], Reading] = {}
+        # The time and results of each request, by client and first partition. A repeated request replaces its entry.
+        self._lookups: dict[tuple[str, str, bytes, int], tuple[float, list[LatestOffset]]] = {}
         self._fetches: dict[tuple[Pausable, bytes, int], Reading] = {}
         # The name and id of each watched topic. Both are keys, because a Fetch may use either.
         self._watched: dict[str | bytes, tuple[str, bytes]] = {}
@@ -65,15 +70,21 @@ class Readers:
             self.note_assignment(group_id)
         return self._assigned_at[group_id[:NAME_CHARS_MAX]]
 
-    def note_lookup(self, call: Call, topic_id: bytes, partition: int, offset: int) -> None:
-        """Record that a client has asked for a partition's latest offset."""
-        client = _client_of(call)
-        reading = Reading(*client, topic_id, partition, offset, self._clock.monotonic())
-        _put(self._lookups, (*client, topic_id, partition), reading, LOOKUPS_MAX)
+    def note_lookup(self, call: Call, offsets: list[LatestOffset]) -> None:
+        """Record the latest offsets that one request has returned to a client."""
+        if offsets:
+            key = _client_of(call) + offsets[0][:2]
+            _put(self._lookups, key, (self._clock.monotonic(), offsets), LOOKUPS_MAX)
 
     def lookups(self, topic_id: bytes) -> list[Reading]:
         """Return each client's last lookup of the latest offset in each partition of a topic."""
-        return [each for each in self._lookups.values() if each.topic_id == topic_id]
+        last = {
+            (client_id, host, index): Reading(client_id, host, topic_id, index, offset, at)
+            for (client_id, host, _, _), (at, offsets) in self._lookups.items()
+            for each, index, offset in offsets
+            if each == topic_id
+        }
+        return list(last.values())
 
     def watch(self, name: str, topic_id: bytes) -> bool:
         """Record the topic's fetches from now on. Return whether the topic was not watched before."""

@@ -347,6 +347,12 @@ class Broker(Contents):
     def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
         return self._serving().bookmarks(topics)
 
+    @contextmanager
+    def _end_offsets(
+        self, topic: str, partition: int | None, isolation: str
+    ) -> Iterator[Callable[[], Bookmark]]:
+        yield lambda: self._serving().ends(topic, partition, isolation)
+
     def _access(self) -> ClientAccess:
         return access_to(self.bootstrap_servers, self._secrets)
 

@@ -257,13 +257,16 @@ class BrokerThread:
         """Return the id and the end offsets of each of these topics that exists."""
 
         def read(node: Node) -> dict[str, Bookmark]:
-            return {
-                name: (there.id.hex, [end for _, _, end in _readable(node, name, None, None, decided=False)])
-                for name in topics
-                if (there := node.cluster.state.topics.get(name)) is not None
-            }
+            known = node.cluster.state.topics
+            return {name: _ends(node, name, None, decided=False) for name in topics if name in known}
 
         found: dict[str, Bookmark] = self.call(read)
+        return found
+
+    def ends(self, topic: str, partition: int | None, isolation: str) -> Bookmark:
+        """Return the offsets at which `records` would stop now. They are 0 for the partitions that it would skip."""
+        decided = level_of(isolation) == READ_COMMITTED
+        found: Bookmark = self.call(lambda node: _ends(node, topic, partition, decided=decided))
         return found
 
     def append(self, topic: str, records: list[Any], partition: int | None, partitioner: str) -> Stored:
@@ -326,6 +329,11 @@ def _readable(
         end = partition.last_stable_offset if decided else partition.high_watermark
         found.append((partition, max(partition.start, first_offset(since, there.id.hex, index)), end))
     return found
+
+
+def _ends(node: Node, topic: str, only: int | None, *, decided: bool) -> Bookmark:
+    ends = [end for _, _, end in _readable(node, topic, only, None, decided=decided)]
+    return node.cluster.state.topics[topic].id.hex, [0] * (only or 0) + ends
 
 
 async def _loaded_part(

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
-from functools import partial
+from contextlib import ExitStack, closing, contextmanager
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
@@ -35,6 +35,7 @@ from kbroker.testing.text import config_name, raise_if_refused
 
 if TYPE_CHECKING:
     from kbroker.config.client_files import ClientAccess
+    from kbroker.testing.group_client import GroupClient
     from kbroker.testing.registry import SchemaRegistry
     from kbroker.testing.secured_client import Connector
 
@@ -460,15 +461,33 @@ class Cluster(Contents):
     @contextmanager
     def _group_checks(self, topic: str | None = None) -> Iterator[Callable[..., Any]]:
         from kbroker.testing.group_checks import GroupChecks
+
+        if topic is not None:
+            self.provided_topics.create_if_expected(self, topic)
+        with self._polling_client() as client:
+            yield lambda *arguments: GroupChecks(client(), is_own=True).call(*arguments)
+
+    @contextmanager
+    def _end_offsets(
+        self, topic: str, partition: int | None, isolation: str
+    ) -> Iterator[Callable[[], Bookmark]]:
+        with self._polling_client() as client:
+            yield lambda: client().ends(topic, partition, isolation)
+
+    @contextmanager
+    def _polling_client(self) -> Iterator[Callable[[], GroupClient]]:
+        """Provide a function that returns a client of a running broker. The connections stay open for the whole wait."""
         from kbroker.testing.group_client import GroupClient
 
         def paused() -> list[Address]:
             return [(broker.host, broker.port()) for broker in self.brokers if broker.paused]
 
-        if topic is not None:
-            self.provided_topics.create_if_expected(self, topic)
-        with self._client_of(*self._awake()) as client:
-            yield GroupChecks(GroupClient(client, paused), is_own=True).call
+        @cache
+        def client_of(broker_id: int) -> GroupClient:
+            return GroupClient(clients.enter_context(self._client_of(self[broker_id])), paused)
+
+        with ExitStack() as clients:
+            yield lambda: client_of(self._awake()[0].id)
 
     def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
         from kbroker.testing.applying import apply_file
@@ -526,13 +545,12 @@ class Cluster(Contents):
         self._wait_for([topic], f"know running leaders of {topic}", is_led)
         return self._client_of(self[min(awake)])
 
-    def _client_of(self, *brokers: ClusterBroker) -> ExternalBroker:
-        servers = ",".join(broker.bootstrap_servers for broker in brokers)
+    def _client_of(self, broker: ClusterBroker) -> ExternalBroker:
         if self._connector is None:
-            return ExternalBroker(servers)
+            return ExternalBroker(broker.bootstrap_servers)
         from kbroker.testing.secured_client import SecuredClient
 
-        return SecuredClient(servers, self._connector)
+        return SecuredClient(broker.bootstrap_servers, self._connector)
 
     def _access(self) -> ClientAccess:
         if self.secure and self._secrets is None:

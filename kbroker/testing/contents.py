@@ -1,17 +1,15 @@
 """`Contents`: the methods for writing and inspecting data that `Broker`, `Cluster` and `ExternalBroker` share.
 
-This module validates arguments and polls for records, and the subclasses talk to the brokers. It uses no clock or
+This module validates arguments, `Waits` adds the waits, and the subclasses talk to the brokers. It uses no clock or
 socket that a test may have patched.
 """
 
 from __future__ import annotations
 
 import posix
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager
-from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from abc import abstractmethod
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.testing.folders import absolute
@@ -19,6 +17,7 @@ from kbroker.testing.isolation import Bookmark, Isolation
 from kbroker.testing.provided_topics import AS_CONFIGURED
 from kbroker.testing.record import Headers, Record, in_partition
 from kbroker.testing.text import config_text
+from kbroker.testing.waits import GROUP_WAIT_SECONDS, Waits, check_names, check_number
 
 if TYPE_CHECKING:
     from os import PathLike
@@ -33,11 +32,6 @@ if TYPE_CHECKING:
 # Makes pytest report an invalid argument or a timeout at the test's own line.
 __tracebackhide__ = True
 
-WAIT_SECONDS = 10.0
-# Waits for a group take longer, because clients send heartbeats and commits only every few seconds.
-GROUP_WAIT_SECONDS = 30.0
-# The timeout message of `wait_for_records` shows this many records, and this many bytes of each key and value.
-SHOWN_RECORDS, SHOWN_BYTES = 5, 60
 PARTITIONERS = ("murmur2", "crc32")
 NOW = -1  # a placeholder timestamp that is replaced with the current time when the record is sent
 
@@ -47,46 +41,18 @@ Stored = tuple[int, list[tuple[int, int]]]
 Address = tuple[str, int]
 # The address of each partition's leader in one topic. A missing leader is looked up again.
 Leaders = dict[int, Address]
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
-def _async_form(wait: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
-    """Return the awaitable form of a blocking wait, with the same arguments."""
-    name = f"{wait.__name__}_async"
-
-    @wraps(wait, assigned=("__module__",))
-    def method(*arguments: P.args, **options: P.kwargs) -> Coroutine[Any, Any, T]:
-        from kbroker.testing.waiting import awaitable
-
-        return awaitable(name, partial(wait, *arguments, **options))
-
-    method.__name__, method.__qualname__ = name, f"Contents.{name}"
-    method.__doc__ = f"Wait as `{wait.__name__}` does, without blocking the event loop of asyncio or trio."
-    return method
-
-
-class Contents(ABC):
+class Contents(Waits):
     """The base class with the methods that `Broker`, `Cluster` and `ExternalBroker` have in common."""
 
     secure = False  # whether the broker or cluster was created with `secure=True`
-    _isolation: Isolation | None = None  # set by `kbroker_isolate`
-    # The topic, partition and offset of the last record from `produce`, for the message of a failed wait.
-    _produced: tuple[str, int, int] | None = None
 
     @abstractmethod
     def _access(self) -> ClientAccess: ...
 
     @abstractmethod
     def create_topic(self, name: str, partitions: int = 1) -> str: ...
-
-    @abstractmethod
-    def topics(self) -> list[str]: ...
-
-    @abstractmethod
-    def _records(
-        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
-    ) -> list[Record]: ...
 
     @abstractmethod
     def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]: ...
@@ -101,10 +67,6 @@ class Contents(ABC):
 
     @abstractmethod
     def _lag(self, group: str, topic: str, partition: int | None) -> int: ...
-
-    @abstractmethod
-    def _group_checks(self, topic: str | None = None) -> AbstractContextManager[Callable[..., Any]]:
-        """Provide `GroupChecks.call` for this broker. If `topic` is the `kafka_topic` fixture's, create it first."""
 
     @abstractmethod
     def _apply(
@@ -281,7 +243,7 @@ class Contents(ABC):
             raise ValueError(f"partitioner={partitioner!r}: choose among {', '.join(PARTITIONERS)}")
         for name, number in (("partition", partition), ("timestamp", timestamp)):
             if number is not None:
-                _check_number(name, number)
+                check_number(name, number)
         time = NOW if timestamp is None else timestamp
         [(key, pairs)] = self._encoded(topic, "key", key_schema, [key], _headers_of(headers))
         encoded = self._encoded(topic, "value", value_schema, values, pairs)
@@ -293,7 +255,7 @@ class Contents(ABC):
                 raise
             self._create_unless_there(topic)
             index, places = self._append(topic, records, partition, partitioner)
-        self._produced = topic, index, places[-1][0]
+        self._note_produced(topic, index, places[-1][0])
         placed = zip(places, records, strict=True)
         return in_partition(
             index, [Record(offset, at, key, each.value, each.headers) for (offset, at), each in placed]
@@ -355,131 +317,6 @@ class Contents(ABC):
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
 
-    def wait_for_records(
-        self,
-        topic: str,
-        count: int = 1,
-        *,
-        partition: int | None = None,
-        isolation: str = "read_uncommitted",
-        timeout: float = WAIT_SECONDS,
-        decode: bool = False,
-    ) -> list[Record]:
-        """Wait until a topic has at least `count` records, and return all of its records, as `records` does.
-
-        This method blocks. In an async test, await `wait_for_records_async`, so that other tasks can still produce.
-
-        Args:
-            topic: The topic's name. The topic does not have to exist yet.
-            count: The minimum number of records.
-            partition: The only partition to read. By default, all partitions are read.
-            isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
-            timeout: The maximum time to wait, in seconds.
-            decode: Whether to decode keys and values with the test's registry, as in `records`.
-
-        Raises:
-            TimeoutError: If there are too few records after `timeout`. The message shows the last records found, the
-                groups and the likely cause.
-            ValueError: If `count`, `isolation` or `timeout` is invalid.
-        """
-        from kbroker.testing.waiting import poll
-
-        _check_number("count", count)
-        found: list[Record] = []
-        missing = ""
-
-        def has_enough() -> bool:
-            nonlocal found, missing
-            try:
-                found, missing = self.records(topic, partition, isolation=isolation), ""
-            except KeyError as error:
-                found, missing = [], error.args[0]
-            return len(found) >= count
-
-        if poll(has_enough, timeout):
-            return self._decoded(topic, found) if decode else found
-        place = repr(topic) if partition is None else f"partition {partition} of {topic!r}"
-        seen = f"{missing}; the topics are {self.topics()[:20]}" if missing else _summary(found)
-        waited = f"waited {timeout:g} s for {count} record{'s' * (count != 1)} in {place}: {seen}"
-        if self._isolation and (since := self._isolation.bookmark_of(topic)) and any(since[1]):
-            waited += "\nkbroker_isolate hides the records that were written before this test began."
-        raise self._timed_out("wait_for_records", waited, topic)
-
-    def wait_for_consumer(
-        self, group: str | None, topic: str, *, members: int = 1, timeout: float = GROUP_WAIT_SECONDS
-    ) -> None:
-        """Wait until a record that is produced next will reach a group, even with `auto.offset.reset=latest`.
-
-        Every partition must be assigned, and either have an offset of the group or have been fetched since the
-        assignment. An `ExternalBroker` cannot see fetches, so call `commit_offsets` before the application starts. In an
-        async test, await `wait_for_consumer_async`.
-
-        Args:
-            group: The group id, or `None` for a consumer without a group.
-            topic: The topic's name. The topic does not have to exist yet.
-            members: The minimum number of consumers. Pass it if the application starts several.
-            timeout: The maximum time to wait, in seconds.
-
-        Raises:
-            TimeoutError: If the group is not ready after `timeout`. The message gives the reason.
-            ValueError: If an argument is invalid.
-            RuntimeError: If `group` is `None` on an `ExternalBroker`.
-        """
-        from kbroker.testing.waiting import poll_reason
-
-        _check_names(topic=topic, **({} if group is None else {"group": group}))
-        _check_number("members", members)
-        with self._group_checks(topic) as check:
-            why = poll_reason(lambda: check("why_not_ready", group, topic, max(members, 1)), timeout)
-        if why:
-            waited = f"waited {timeout:g} s for a consumer of {topic!r}: {why}"
-            raise self._timed_out("wait_for_consumer", waited, topic)
-
-    def wait_until_consumed(self, group: str, topic: str, *, timeout: float = GROUP_WAIT_SECONDS) -> None:
-        """Wait until a group has committed all records that a topic has now, or a share group has acknowledged them.
-
-        Only records that a read_committed consumer can get count, so transaction markers, aborted records and
-        everything from the first open transaction on are ignored. In an async test, await `wait_until_consumed_async`.
-
-        Raises:
-            TimeoutError: If records remain after `timeout` seconds. The message gives the reason.
-            ValueError: If an argument is invalid.
-        """
-        from kbroker.testing.waiting import poll_reason
-
-        _check_names(group=group, topic=topic)
-        ends: list[int] = []
-
-        def why_not() -> str:
-            nonlocal ends
-            why, ends = check("why_not_consumed", group, topic, ends)
-            return str(why)
-
-        with self._group_checks(topic) as check:
-            why = poll_reason(why_not, timeout)
-        if why:
-            waited = f"waited {timeout:g} s for {topic!r} to be consumed: {why}"
-            raise self._timed_out("wait_until_consumed", waited, topic)
-
-    wait_for_records_async = _async_form(wait_for_records)
-    wait_for_consumer_async = _async_form(wait_for_consumer)
-    wait_until_consumed_async = _async_form(wait_until_consumed)
-
-    def _timed_out(self, method: str, waited: str, topic: str) -> TimeoutError:
-        """Return the error for a failed wait, with its likely causes and the groups."""
-        from kbroker.testing.waiting import running_library
-
-        with self._group_checks() as check:
-            causes, groups = check("explain", topic, self._produced, method == "wait_for_records")
-        if running_library():
-            blocked = (
-                "This wait has blocked the test's event loop, so an application on that loop could not run."
-            )
-            causes.insert(0, f"{blocked} Use `await broker.{method}_async(...)`.")
-        lines = [waited, *(f"Likely cause: {cause}" for cause in causes)]
-        lines += ["Groups:", *(f"  {line}" for line in groups)] if groups else [f"No group reads {topic!r}."]
-        return TimeoutError("\n".join(lines))
-
     def commit_offsets(
         self, group: str, topic: str, to: str | int | Mapping[int, int] = "latest", *, share: bool = False
     ) -> None:
@@ -499,7 +336,7 @@ class Contents(ABC):
         """
         from kbroker.testing.waiting import poll_reason
 
-        _check_names(group=group, topic=topic)
+        check_names(group=group, topic=topic)
         pairs = list(to.items()) if isinstance(to, Mapping) else [(None, to)]
         is_named = to in ("earliest", "latest")
         if not is_named and not (
@@ -510,7 +347,11 @@ class Contents(ABC):
             )
         with self._group_checks(topic) as check:
             wanted = to if is_named else pairs
-            why = poll_reason(lambda: check("commit", group, topic, wanted, share), GROUP_WAIT_SECONDS)
+            why = poll_reason(
+                lambda: check("commit", group, topic, wanted, share),
+                GROUP_WAIT_SECONDS,
+                self._pause_seconds_max,
+            )
         if why:
             raise TimeoutError(f"The offsets of group {group!r} could not be set. {why}")
 
@@ -557,18 +398,6 @@ def check_secure_options(names: Iterable[str]) -> None:
         )
 
 
-def _check_names(**names: Any) -> None:
-    for what, name in names.items():
-        if not isinstance(name, str) or not name:
-            raise ValueError(f"Invalid {what}={name!r}. Expected the {what}'s name as a string.")
-
-
-def _check_number(name: str, number: Any) -> None:
-    if not isinstance(number, int) or not 0 <= number < 1 << 63:
-        unit = " of milliseconds since 1970" if name == "timestamp" else ""
-        raise ValueError(f"{name}={number!r}: give a whole number{unit}, 0 or more")
-
-
 def _bytes_of(what: str, given: Any) -> bytes | None:
     if given is None:
         return None
@@ -590,14 +419,3 @@ def _headers_of(given: Any) -> tuple[tuple[str, bytes | None], ...]:
     ):
         raise TypeError(f"headers={given!r}: give a dict or a list of (name, value), with names of type str")
     return tuple((name, _bytes_of("header's value", value)) for name, value in pairs)
-
-
-def _summary(found: list[Record]) -> str:
-    def cut(text: bytes | None) -> str:
-        return repr(text) if text is None or len(text) <= SHOWN_BYTES else f"{text[:SHOWN_BYTES]!r}..."
-
-    lines = [
-        f"\n  partition {each.partition}, offset {each.offset}: key {cut(each.key)}, value {cut(each.value)}"
-        for each in found[-SHOWN_RECORDS:]
-    ]
-    return f"found {len(found)}{', which end with' * (len(found) > SHOWN_RECORDS)}{''.join(lines)}"

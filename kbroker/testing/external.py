@@ -41,7 +41,14 @@ from kbroker.testing.contents import NOW, Address, Contents, Leaders, Stored, ac
 from kbroker.testing.isolation import Bookmark, first_offset
 from kbroker.testing.ownership import TEST_REGISTRY_PREFIX, Ownership
 from kbroker.testing.record import Record, in_partition
-from kbroker.testing.text import NO_COORDINATOR_YET, NOT_THERE, PASSING, config_text, raise_if_refused
+from kbroker.testing.text import (
+    CLIENT_ID,
+    NO_COORDINATOR_YET,
+    NOT_THERE,
+    PASSING,
+    config_text,
+    raise_if_refused,
+)
 
 if TYPE_CHECKING:
     import ssl
@@ -58,7 +65,6 @@ FETCH_BYTES = 1 << 20
 FETCH_WAIT_MS = 500
 EARLIEST, LATEST = -2, -1  # ListOffsets' special timestamps
 BROKERS_DEFAULT = -1  # a replication factor that selects the cluster's default (KIP-464)
-CLIENT_ID = "kbroker.testing"
 
 # API versions that Kafka 2.4 supports. They identify topics by name, because topic ids would need an extra lookup.
 METADATA, CREATE_TOPICS, DELETE_TOPICS, LIST_OFFSETS, FETCH = 8, 5, 3, 5, 11
@@ -97,6 +103,9 @@ class ExternalBroker(Contents):
             kafka.reset()
             assert kafka.topics() == ["theirs"]
     """
+
+    _pause_seconds_max = 0.1  # other people may share the cluster
+    _newest_metadata = 0  # the cluster's newest version of Metadata, once it is known
 
     def __init__(
         self, bootstrap_servers: str, *, alter_existing: bool = False, sasl_servers: str | None = None
@@ -289,6 +298,14 @@ class ExternalBroker(Contents):
 
         yield GroupChecks(GroupClient(self), is_own=False).call
 
+    @contextmanager
+    def _end_offsets(
+        self, topic: str, partition: int | None, isolation: str
+    ) -> Iterator[Callable[[], Bookmark]]:
+        from kbroker.testing.group_client import GroupClient
+
+        yield partial(GroupClient(self).ends, topic, partition, isolation)
+
     def _positions(self, group: str) -> dict[tuple[str, int], Position]:
         from kbroker.testing.group_offsets import positions
 
@@ -380,15 +397,15 @@ class ExternalBroker(Contents):
     def _read(self, topic: str, index: int, leaders: Leaders, level: int, first: int) -> list[Record]:
         offset = max(first, self._offset(topic, index, EARLIEST, leaders, level))
         end = self._offset(topic, index, LATEST, leaders, level)
-        return in_partition(index, self._scan(topic, index, leaders, offset, end, level))
+        return in_partition(index, self._scan(topic, index, leaders, offset, end, level, FETCH_BYTES))
 
     def _scan(
-        self, topic: str, index: int, leaders: Leaders, offset: int, end: int, level: int
+        self, topic: str, index: int, leaders: Leaders, offset: int, end: int, level: int, size: int
     ) -> Iterator[Any]:
-        """Yield the records that a consumer gets from `offset` up to `end`."""
+        """Yield the records that a consumer gets from `offset` up to `end`, fetching `size` bytes at a time."""
         deadline = time.monotonic() + ANSWER_SECONDS_MAX
         while offset < end:
-            part = self._fetch(topic, index, leaders, offset, level)
+            part = self._fetch(topic, index, leaders, offset, level, size)
             batches, aborted = part.split()
             # Progress restarts the timeout. So does throttling, because the broker then delays the next request.
             if batches or part.outcome is Outcome.THROTTLED:
@@ -403,11 +420,11 @@ class ExternalBroker(Contents):
                     yield from (each for each in decode_records(batch) if offset <= each.offset < end)
                 offset = batch.next_offset
 
-    def _fetch(self, topic: str, index: int, leaders: Leaders, offset: int, level: int) -> FetchResult:
+    def _fetch(
+        self, topic: str, index: int, leaders: Leaders, offset: int, level: int, size: int
+    ) -> FetchResult:
         place = topic, index
-        request = fetch_request(
-            {place: FetchPosition(offset)}, FETCH_BYTES, wait_ms=FETCH_WAIT_MS, isolation=level
-        )
+        request = fetch_request({place: FetchPosition(offset)}, size, wait_ms=FETCH_WAIT_MS, isolation=level)
         part: FetchResult = self._ask_leader(
             topic, index, leaders, request, FETCH, lambda answer: results_of(request, answer)[place]
         )
@@ -434,9 +451,12 @@ class ExternalBroker(Contents):
 
     def _metadata_with_ids(self, names: list[str]) -> MetadataResponse:
         """Return the topics' metadata with their ids, which are all zero before Kafka 2.8."""
-        served = self._any_wire().ask(ApiVersionsRequest(), API_VERSIONS).api_keys
-        newest = next(each.max_version for each in served if each.api_key == MetadataRequest.API_KEY)
-        return self._metadata(names, min(newest, METADATA_WITH_IDS))
+        if not self._newest_metadata:
+            served = self._any_wire().ask(ApiVersionsRequest(), API_VERSIONS).api_keys
+            self._newest_metadata = next(
+                each.max_version for each in served if each.api_key == MetadataRequest.API_KEY
+            )
+        return self._metadata(names, min(self._newest_metadata, METADATA_WITH_IDS))
 
     def _see_led(self, name: str, partitions: int) -> None:
         """Raise NotYet unless `partitions` partitions of the topic have a leader. A negative count means all of them."""
@@ -451,7 +471,9 @@ class ExternalBroker(Contents):
             raise NotYet(f"{', '.join(names)} not deleted after {ANSWER_SECONDS_MAX:.0f} s")
 
     def _leaders(self, name: str, only: int | None) -> Leaders:
-        answer = self._metadata([name])
+        return self._leaders_in(self._metadata([name]), name, only)
+
+    def _leaders_in(self, answer: MetadataResponse, name: str, only: int | None) -> Leaders:
         topic = answer.topics[0]
         if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise KeyError(f"there is no topic {name!r}")

@@ -17,7 +17,6 @@ from msgspec import msgpack, to_builtins
 
 from kbroker.errors import ErrorCode
 from kbroker.testing.broker import Broker
-from kbroker.testing.contents import WAIT_SECONDS
 from kbroker.testing.faults import misses
 from kbroker.testing.faults.chaos import RATE, Chaos
 from kbroker.testing.faults.notes import Page
@@ -38,6 +37,7 @@ from kbroker.testing.messages import CALL_SECONDS_MAX, FAULTS
 from kbroker.testing.process import BrokerProcess, Gone
 from kbroker.testing.remote_broker import RemoteBroker
 from kbroker.testing.text import NOT_RUNNING
+from kbroker.testing.waits import WAIT_SECONDS
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -1,7 +1,7 @@
 """`GroupChecks`: decides whether a topic's consumers are ready or have finished, and explains why not.
 
 Each public method looks at the cluster once, and takes and returns JSON values, because for a `Broker` it runs in the
-broker process. `Contents` does the polling.
+broker process. `Waits` does the polling.
 
 Readiness
 ---------
@@ -17,6 +17,7 @@ first. A fetch that is younger than the assignment, even though its age was meas
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from math import inf
 from typing import Any, NamedTuple
 
@@ -28,7 +29,7 @@ from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse
 from kbroker.server.recent_uses import NAME_CHARS_MAX
 from kbroker.testing.contents import Address, Leaders
 from kbroker.testing.group_client import GroupClient
-from kbroker.testing.text import NO_COORDINATOR_YET, PASSING
+from kbroker.testing.text import CLIENT_ID, NO_COORDINATOR_YET, PASSING
 
 # An explanation examines at most this many groups, beginning with those that have members. It shows fewer.
 EXAMINED_MAX, SHOWN_MAX = 200, 10
@@ -44,6 +45,15 @@ class Found(NamedTuple):
 
     group: Description
     at: Address
+
+    def topics(self) -> set[str]:
+        """Return the topics that are assigned to the members."""
+        return {name for member in self.group.members for name, _ in member.assigned}
+
+    def distance(self, topics: set[str | None]) -> int:
+        """Return 0 if the group is assigned one of the topics, 1 if it has no assignment, and otherwise 2."""
+        assigned = self.topics()
+        return 0 if assigned & topics else 2 if assigned else 1
 
     def readers(self, topic: str) -> list[Reader]:
         """Return the member's client id and host for each assigned partition of the topic."""
@@ -169,7 +179,7 @@ class GroupChecks:
         for at in set(leaders.values()):
             response = self._client.readers(at, topic, names)
             for fetch in response.fetches:
-                if leaders.get(fetch.partition) == at:
+                if leaders.get(fetch.partition) == at and fetch.client_id != CLIENT_ID:  # not another wait
                     found.setdefault(_reader_of(fetch), ([], []))[0].append(fetch.age_seconds)
             assigned = before | _groups_in([response])
             for each in groups:
@@ -215,19 +225,30 @@ class GroupChecks:
 
     def _why_behind(self, group: str, topic: str, leaders: Leaders, ends: list[int]) -> str:
         positions = self._client.positions(self._client.coordinator(group), group)
-        starts = self._client.offsets(topic, leaders, EARLIEST)
-        for index, end in zip(leaders, ends, strict=False):
+        starts, latest = (self._client.offsets(topic, leaders, when) for when in (EARLIEST, LATEST))
+        for index, wanted in zip(leaders, ends, strict=False):
             position = positions.get((topic, index))
-            if position is not None and position.lag == 0:
+            end = min(wanted, latest[index])  # the topic may have been created again during the wait
+            if position is None:
+                offset, state = 0, "has committed no offset"
+            elif position.offset > latest[index]:
+                offset, state = 0, f"has the invalid offset {position.offset}, perhaps of a deleted topic,"
+            elif position.lag == 0:
                 continue
-            offset = max(starts[index], -1 if position is None else position.offset)
-            if self._client.has_records(topic, index, leaders, offset, end):
-                state = "has committed no offset" if position is None else f"is at offset {position.offset}"
+            else:
+                offset, state = position.offset, f"is at offset {position.offset}"
+            if self._client.has_records(topic, index, leaders, max(starts[index], offset), end):
                 return _why_unsettled(self._find(group).group, 1) or (
                     f"Group {group!r} {state} in partition {index}, which ends at {end}. A record counts as consumed "
                     "once its offset is committed, which auto commit does every 5 seconds by default."
                 )
-        return ""
+        # If there is nothing to consume, a wrong group id must not pass.
+        if any(name == topic for name, _ in positions) or (found := self._find(group)).readers(topic):
+            return ""
+        return (
+            _why_unsettled(found.group, 1)
+            or f"Group {group!r} does not read the topic. Check its subscription."
+        )
 
     def commit(self, group: str, topic: str, to: str | list[tuple[int | None, int]], share: bool) -> str:
         """Set a group's offsets to "earliest", "latest", or (partition, offset) pairs, where None means all partitions.
@@ -268,7 +289,7 @@ class GroupChecks:
         lines: list[str] = []
         try:
             self._explain(topic, produced, any_topic, causes, lines)
-        except (KeyError, KafkaError, OSError) as error:  # the wait's own error matters more
+        except (KeyError, KafkaError, OSError) as error:  # keep what was found before the error
             lines.append(f"The groups could not be listed: {error}")
         return causes[:SHOWN_MAX], lines[:SHOWN_MAX]
 
@@ -282,9 +303,9 @@ class GroupChecks:
     ) -> None:
         source = produced[0] if produced and any_topic and produced[0] != topic else None
         is_source_read = False
-        for found in self._survey(with_empty=True):
-            group, name = found.group, found.group.group_id
-            assigned = {each for member in group.members for each, _ in member.assigned}
+        # Only the first groups are shown, so those that read other topics come last.
+        for found in sorted(self._survey(with_empty=True), key=lambda each: each.distance({topic, source})):
+            group, name, assigned = found.group, found.group.group_id, found.topics()
             topics = assigned | {each for each, _ in self._client.positions(found.at, name)}
             # A classic group does not show its topics while it rebalances.
             is_rebalancing = group.group_state not in SETTLED
@@ -301,9 +322,10 @@ class GroupChecks:
             if is_rebalancing and any_topic:
                 causes.append(_why_unsettled(group, 1))
             for each in sorted(assigned if any_topic and self._is_own else assigned & {topic, source}):
-                causes += self._late_start(
-                    found, each, produced if produced and produced[0] == each else None
-                )
+                with suppress(KeyError, KafkaError):  # a member may still be assigned a deleted topic
+                    causes += self._late_start(
+                        found, each, produced if produced and produced[0] == each else None
+                    )
         if produced and source is not None and not is_source_read and source in self._client.topics():
             causes += self._why_unread(*produced)
 

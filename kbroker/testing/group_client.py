@@ -10,9 +10,11 @@ from contextlib import suppress
 from typing import Any, Protocol, cast
 
 from kbroker.client import group_kinds
+from kbroker.client.admin import LATEST
 from kbroker.client.group_kinds import Description
-from kbroker.client.isolation import READ_COMMITTED
+from kbroker.client.isolation import READ_COMMITTED, level_of
 from kbroker.cooperative import run_now
+from kbroker.errors import KafkaError
 from kbroker.protocol.messages import offsets, share_offsets
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.groups import FindCoordinatorRequest, ListGroupsRequest
@@ -23,9 +25,11 @@ from kbroker.protocol.wire import Message
 from kbroker.testing import group_offsets
 from kbroker.testing.contents import Address, Leaders
 from kbroker.testing.group_offsets import Position
-from kbroker.testing.text import raise_if_refused
+from kbroker.testing.isolation import Bookmark
+from kbroker.testing.text import NO_COORDINATOR_YET, raise_if_refused
 
 OFFSET_COMMIT, FIND_COORDINATOR, DESCRIBE_READERS = 7, 3, 0  # API versions
+PEEK_BYTES = 16 << 10  # the fetch size of `has_records`, which runs at every check and needs only one record
 
 
 class Transport(Protocol):
@@ -39,10 +43,14 @@ class Transport(Protocol):
 
     def _metadata(self, names: list[str] | None) -> Any: ...
 
+    def _metadata_with_ids(self, names: list[str]) -> Any: ...
+
     def _leaders(self, name: str, only: int | None) -> Leaders: ...
 
+    def _leaders_in(self, answer: Any, name: str, only: int | None) -> Leaders: ...
+
     def _scan(
-        self, topic: str, index: int, leaders: Leaders, offset: int, end: int, level: int
+        self, topic: str, index: int, leaders: Leaders, offset: int, end: int, level: int, size: int
     ) -> Iterator[Any]: ...
 
 
@@ -100,14 +108,29 @@ class GroupClient:
                 found[part.partition_index] = part.offset
         return found
 
+    def ends(self, topic: str, partition: int | None, isolation: str) -> Bookmark:
+        """Return the offsets at which `records` would stop now. They are 0 for the partitions that it would skip."""
+        view = self._client._metadata_with_ids([topic])
+        leaders = self._client._leaders_in(view, topic, partition)
+        ends = self.offsets(topic, leaders, LATEST, level_of(isolation))
+        known = view.topics[0]
+        return bytes(known.topic_id).hex(), [ends.get(index, 0) for index in range(len(known.partitions))]
+
     def has_records(self, topic: str, index: int, leaders: Leaders, offset: int, end: int) -> bool:
         """Return whether a read_committed consumer gets a record from `offset` up to `end`."""
-        return any(True for _ in self._client._scan(topic, index, leaders, offset, end, READ_COMMITTED))
+        return any(
+            True for _ in self._client._scan(topic, index, leaders, offset, end, READ_COMMITTED, PEEK_BYTES)
+        )
 
     def is_ending_transaction(self) -> bool:
         """Return whether a transaction has been committed or aborted, but does not have all its markers yet."""
         request = ListTransactionsRequest(state_filters=["PrepareCommit", "PrepareAbort"])
-        return any(response.transaction_states for _, response in self._ask_all(request))
+        try:
+            return any(response.transaction_states for _, response in self._ask_all(request))
+        except KafkaError as error:
+            if error.code in NO_COORDINATOR_YET:
+                raise
+            return False  # the cluster does not let this client list transactions
 
     def coordinator(self, group: str) -> Address:
         """Return the address of a group's coordinator."""

@@ -238,6 +238,7 @@ CALLS = frozenset(
         "delete_topics",
         "topics",
         "bookmarks",
+        "ends",
         "committed",
         "lag",
         "check_groups",

@@ -94,6 +94,11 @@ class RemoteBroker:
         found: dict[str, Bookmark] = self._process.ask("bookmarks", self._name, topics)
         return found
 
+    def ends(self, topic: str, partition: int | None, isolation: str) -> Bookmark:
+        """Return the offsets at which `records` would stop now. They are 0 for the partitions that it would skip."""
+        found: Bookmark = self._process.ask("ends", self._name, topic, partition, isolation)
+        return found
+
     def append(
         self, topic: str, records: Iterable[Record], partition: int | None, partitioner: str
     ) -> Stored:

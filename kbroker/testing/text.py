@@ -7,6 +7,7 @@ from typing import Any
 from kbroker.errors import ErrorCode, KafkaError
 
 NOT_RUNNING = "the broker is not running: start it, or use it in a with block"
+CLIENT_ID = "kbroker.testing"  # of the requests that the test brokers' own methods send
 
 # Errors from a broker that is not the partition's leader. Metadata can list a new leader before that broker knows it
 # leads, or still list the old leader.

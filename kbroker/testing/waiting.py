@@ -27,21 +27,26 @@ _cancellation: ContextVar[_thread.LockType] = ContextVar("cancellation")
 _created: deque[tuple[str, Coroutine[Any, Any, Any]]] = deque(maxlen=100)
 
 
-def poll(is_done: Callable[[], bool], timeout: float) -> bool:
-    """Call `is_done` until it returns True or `timeout` seconds have passed. Return its last result."""
+def poll(is_done: Callable[[], bool], timeout: float, pause_max: float) -> bool:
+    """Call `is_done` until it returns True or `timeout` seconds have passed. Return its last result.
+
+    The pause between two calls grows from `PAUSE_SECONDS` to `pause_max`.
+    """
     if not isinstance(timeout, int | float) or not 0 <= timeout < float("inf"):
         raise ValueError(f"timeout={timeout!r}: give a number of seconds, 0 or more")
     deadline = posix.times().elapsed + timeout
     cancellation = _cancellation.get(None) or _held_lock()
+    pause = PAUSE_SECONDS
     while not is_done():
         if posix.times().elapsed >= deadline:
             return False
-        if cancellation.acquire(timeout=PAUSE_SECONDS):
+        if cancellation.acquire(timeout=pause):
             raise InterruptedError("The wait was cancelled.")
+        pause = min(2 * pause, pause_max)
     return True
 
 
-def poll_reason(why_not: Callable[[], str], timeout: float) -> str:
+def poll_reason(why_not: Callable[[], str], timeout: float, pause_max: float) -> str:
     """Call `why_not` until it returns "" or `timeout` seconds have passed. Return its last result."""
     why = ""
 
@@ -50,7 +55,7 @@ def poll_reason(why_not: Callable[[], str], timeout: float) -> str:
         why = why_not()
         return not why
 
-    poll(is_done, timeout)
+    poll(is_done, timeout, pause_max)
     return why
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from itertools import count
@@ -12,11 +13,17 @@ import anyio
 import pytest
 from confluent_kafka import Producer
 
+from kbroker.protocol.messages.groups import LeaveGroupRequest, ListGroupsRequest
+from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from kbroker.protocol.messages.own import DescribeReadersRequest
 from kbroker.protocol.messages.security import AclCreation, CreateAclsRequest
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from kbroker.protocol.messages.transactions import ListTransactionsRequest
 from kbroker.security.acls import CLUSTER_NAME, Operation, Pattern, Permission, Resource
-from kbroker.testing import Broker, Cluster, ErrorCode, ExternalBroker
+from kbroker.server.readers import LOOKUP_PARTITIONS_MAX, LOOKUPS_MAX
+from kbroker.testing import Broker, Cluster, ErrorCode, ExternalBroker, waiting
+from kbroker.testing.external import Wire
+from kbroker.testing.group_checks import SHOWN_MAX
 from tests.support import raw_groups
 from tests.support.python_runs import run
 from tests.support.raw_client import RawClient, address_of, fetch_request
@@ -183,6 +190,67 @@ def test_only_a_valid_fetch_since_the_assignment_on_an_open_connection_counts(br
     assert unfetched in why(broker.wait_for_consumer, name, name)
 
 
+@pytest.mark.parametrize("has_asked", [True, False])
+def test_a_fetch_counts_only_once_every_member_has_its_assignment(broker, connect, name, has_asked):
+    broker.create_topic(name)
+    group = raw_groups.Group(connect, name)
+    leader, follower = group.settled(2)
+    why(broker.wait_for_consumer, name, name)  # starts to record fetches
+    leader.send_join()
+    group.until_rebalancing()
+    follower.send_join()
+    assert [0, 0] == [leader.joined().error_code, follower.joined().error_code]
+    consumer, unfetched = connect(), "has not fetched partition 0 since its assignment"
+
+    if has_asked:
+        follower.send_sync()
+        consumer.ask(fetch_request(name), 11)
+    leader.send_sync({follower.member_id: assignment(name)})
+    leader.synced()
+    if not has_asked:
+        consumer.ask(fetch_request(name), 11)
+        assert unfetched in why(broker.wait_for_consumer, name, name)
+        follower.send_sync()
+    follower.synced()
+    assert unfetched in why(broker.wait_for_consumer, name, name)
+
+    consumer.ask(fetch_request(name), 11)
+    stranger = group.member()
+    stranger.send_sync()
+    assert ErrorCode.UNKNOWN_MEMBER_ID == stranger.synced()[0]
+    broker.wait_for_consumer(name, name, timeout=0)
+
+
+def test_the_fetch_of_another_wait_is_not_a_consumer(broker, external, name):
+    broker.produce(name, "one")
+    why(broker.wait_for_consumer, None, name)
+
+    why(external.wait_until_consumed, name, name)
+
+    assert "No consumer without a group" in why(broker.wait_for_consumer, None, name)
+
+
+def test_a_lookup_is_recorded_for_the_first_partitions_and_its_repetition_displaces_nothing(
+    broker, connect, name
+):
+    broker.create_topic(name, LOOKUP_PARTITIONS_MAX + 1)
+    last = LOOKUP_PARTITIONS_MAX - 1
+    for index in (1, last, last + 1):
+        broker.produce(name, "one", partition=index)
+    raw = connect()
+
+    def look_up(indexes):
+        parts = [ListOffsetsPartition(partition_index=index, timestamp=-1) for index in indexes]
+        raw.ask(ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=name, partitions=parts)]), 5)
+
+    look_up(range(LOOKUP_PARTITIONS_MAX + 1))
+    for _ in range(LOOKUPS_MAX):
+        look_up([1])
+
+    lookups = raw.ask(DescribeReadersRequest(topic=name), 0).lookups
+    assert [(1, 1), (last, 1)] == sorted((each.partition, each.offset) for each in lookups)
+
+
 def test_an_incremental_fetch_counts_for_the_partitions_of_its_session(broker, connect, name):
     broker.create_topic(name)
     consumer = connect()
@@ -278,6 +346,29 @@ def test_markers_and_aborted_or_open_transactions_are_not_waited_for(each, name)
     producer.abort_transaction(LIMIT_S)
 
 
+def test_an_empty_topic_is_consumed_only_by_a_group_that_reads_it(broker, connect, name):
+    broker.create_topic(name)
+    raw_groups.join(connect(), name, assignment(name))
+    raw_groups.join(connect(), f"{name}-other", assignment("other"))
+
+    broker.wait_until_consumed(name, name, timeout=0)
+    assert "No consumer has joined group 'typo'" in why(broker.wait_until_consumed, "typo", name)
+    assert "does not read the topic" in why(broker.wait_until_consumed, f"{name}-other", name)
+
+
+def test_an_offset_of_a_deleted_topic_does_not_count_as_consumed(broker, connect, name):
+    broker.produce(name, "one", "two")
+    broker.commit_offsets(name, name)
+    broker.delete_topic(name)
+    broker.produce(name, "three")
+    why(broker.wait_until_consumed, name, name)
+
+    broker.commit_offsets(name, name, 2)  # as a consumer does that outlives the topic
+    raw_groups.join(connect(), name, assignment(name))
+
+    assert "has the invalid offset 2" in why(broker.wait_until_consumed, name, name)
+
+
 def test_deleted_records_are_not_waited_for(broker, connect, name):
     broker.produce(name, "one", "two")
     broker.commit_offsets(name, name, "earliest")
@@ -308,13 +399,122 @@ def test_offsets_are_set_to_the_end_the_start_or_numbers(each, name, share):
         each.commit_offsets(name, name, "end")
 
 
+# -- records
+
+
+def act_between_checks(monkeypatch, actions):
+    """Make a wait run one action after each check, and time out after the last one."""
+
+    def poll(is_done, *_):
+        for action in actions:
+            if is_done():
+                return True
+            action()
+        return is_done()
+
+    monkeypatch.setattr(waiting, "poll", poll)
+
+
+@on("broker", "cluster", "external")
+@pytest.mark.parametrize("partition", [None, 1])
+def test_a_wait_does_not_read_a_topic_that_is_too_short(each, name, partition, monkeypatch):
+    reads, read = [], each._records
+    monkeypatch.setattr(each, "_records", lambda *arguments: reads.append(arguments) or read(*arguments))
+    write = partial(each.produce, name, "one", partition=1)
+    act_between_checks(monkeypatch, [tuple, partial(each.create_topic, name, 3), *[write, tuple] * 5])
+
+    found = each.wait_for_records(name, 5, partition=partition)
+
+    assert (5, 2) == (len(found), len(reads))
+
+
+@on("broker", "external")
+def test_a_wait_counts_only_committed_records(each, name):
+    each.create_topic(name)
+    producer = Producer({"bootstrap.servers": each.bootstrap_servers, "transactional.id": name})
+    producer.init_transactions(LIMIT_S)
+
+    def transact(value, end):
+        producer.begin_transaction()
+        producer.produce(name, value)
+        producer.flush(LIMIT_S)
+        end(LIMIT_S)
+
+    aborted = partial(transact, b"aborted", producer.abort_transaction)
+    committed = partial(transact, b"committed", producer.commit_transaction)
+    with ThreadPoolExecutor() as pool:
+        waited = pool.submit(each.wait_for_records, name, 2, isolation="read_committed", timeout=10 * LIMIT_S)
+        for step in (aborted, committed, aborted, committed):
+            step()
+
+        assert [b"committed"] * 2 == [record.value for record in waited.result(LIMIT_S)]
+
+
 # -- messages
 
 
-def test_a_timeout_says_that_nobody_reads_the_produced_record(broker, name):
+def test_a_timeout_says_that_nobody_reads_the_produced_record(broker, connect, name):
+    raw_groups.join(connect(), name, assignment("deleted"))
     broker.produce(name, "one")
 
     assert f"Likely cause: No consumer has joined a group on '{name}'" in why(broker.wait_for_records, "out")
+
+
+def test_a_timeout_lists_the_groups_on_the_topic_first(broker, connect, name):
+    with ExitStack() as stack:
+        for group in (*(f"a-{name}-{number}" for number in range(SHOWN_MAX)), name):
+            member = raw_groups.Group(connect, group).member()
+            member.join()
+            member.send_sync({member.member_id: assignment(group)})
+            member.synced()
+            stack.callback(
+                member.client.ask, LeaveGroupRequest(group_id=group, member_id=member.member_id), 0
+            )
+
+        assert f"Groups:\n  '{name}': Stable" in why(broker.wait_for_records, name)
+
+
+def test_a_timeout_ignores_the_record_of_an_earlier_test(broker, name, monkeypatch):
+    monkeypatch.setenv("PYTEST_CURRENT_TEST", "test_a.py::test_one (setup)")
+    broker.produce(name, "one")
+
+    monkeypatch.setenv("PYTEST_CURRENT_TEST", "test_a.py::test_one (call)")
+    assert name in why(broker.wait_for_records, "out").partition("Likely cause")[2]
+    monkeypatch.setenv("PYTEST_CURRENT_TEST", "test_a.py::test_two (call)")
+    assert "where `produce` last wrote" not in why(broker.wait_for_records, "out")
+
+
+def test_a_timeout_is_raised_although_the_broker_has_stopped_before_the_explanation(monkeypatch):
+    with Broker() as broker:
+        monkeypatch.setattr(waiting, "poll", lambda check, *_: check() or broker.stop())
+
+        message = why(broker.wait_for_records, "out")
+
+    assert "there is no topic 'out'" in message
+    assert "The groups could not be listed: the broker is not running" in message
+
+
+def test_waits_work_on_a_cluster_that_does_not_list_groups_or_transactions(
+    broker, external, name, monkeypatch
+):
+    def exchange(wire, request, version, original=Wire._exchange):
+        response = original(wire, request, version)
+        if isinstance(request, ListGroupsRequest | ListTransactionsRequest):
+            response.error_code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        return response
+
+    monkeypatch.setattr(Wire, "_exchange", exchange)
+    broker.produce(name, "one")
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": name})
+    producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    producer.produce(name, b"open")
+    producer.flush(LIMIT_S)
+
+    assert "The groups could not be listed" in why(external.wait_until_consumed, name, name)
+    broker.commit_offsets(name, name, 1)
+    external.wait_until_consumed(name, name, timeout=0)
+    producer.abort_transaction(LIMIT_S)
 
 
 @on("broker", "cluster")

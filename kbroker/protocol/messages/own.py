@@ -666,7 +666,8 @@ class DescribeReadersRequest(Message, key=27541, valid="0", flexible=0):
 
 class AssignedGroup(Struct):
     group_id: str = string()
-    age_seconds: float = float64()  # the time since a member last got an assignment
+    # The time since a member last got an assignment, or minus infinity if a member has yet to get one.
+    age_seconds: float = float64()
     is_connected: bool = boolean()  # whether a client of the group has an open connection to the coordinator
 
 

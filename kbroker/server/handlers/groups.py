@@ -5,6 +5,8 @@ The group decides when a member gets its response. `group_views` lists, describe
 
 from __future__ import annotations
 
+from functools import partial
+
 from kbroker.cooperative import Awaited, Steps, slices
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import (
@@ -121,8 +123,7 @@ def handle_sync_group(services: Services, call: Call, request: SyncGroupRequest)
         return SyncGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
     if version >= PROTOCOL_REQUIRED_FROM and (request.protocol_type is None or request.protocol_name is None):
         return SyncGroupResponse(error_code=ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
-    services.readers.note_assignment(request.group_id)
-    to = PendingResponse(_sync_response, version)
+    to = PendingResponse(partial(_sync_response, services, request.group_id), version)
     sync = Sync(
         to=to,
         generation=request.generation_id,
@@ -136,7 +137,9 @@ def handle_sync_group(services: Services, call: Call, request: SyncGroupRequest)
     return to.outcome()
 
 
-def _sync_response(synced: SyncResult, version: int) -> SyncGroupResponse:
+def _sync_response(services: Services, group_id: str, synced: SyncResult, version: int) -> SyncGroupResponse:
+    if synced.error == ErrorCode.NONE:
+        services.readers.note_assignment(group_id)
     return SyncGroupResponse(
         error_code=synced.error,
         protocol_type=synced.protocol_type,

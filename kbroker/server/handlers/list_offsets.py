@@ -22,6 +22,7 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
 from kbroker.server.needs import denial
 from kbroker.server.quotas.loads import RequestMeter
+from kbroker.server.readers import LOOKUP_PARTITIONS_MAX, LatestOffset
 from kbroker.server.services import Services
 from kbroker.storage.segments.lookup import OffsetAtTime
 
@@ -123,7 +124,28 @@ def handle_list_offsets(
             tiered.clear()
     if searches.meter is not None:
         searches.meter.searched()
+    services.readers.note_lookup(call, _latest_offsets(services, request, response))
     return response
+
+
+def _latest_offsets(
+    services: Services, request: ListOffsetsRequest, response: ListOffsetsResponse
+) -> list[LatestOffset]:
+    """Return the latest offsets among the first partitions of a request, so that a lag monitor causes little work."""
+    found: list[LatestOffset] = []
+    room = LOOKUP_PARTITIONS_MAX
+    for topic, result in zip(request.topics, response.topics, strict=True):
+        if (known := services.cluster.state.topics.get(topic.name)) is not None:
+            topic_id = known.wire_id
+            found += [
+                (topic_id, answer.partition_index, answer.offset)
+                for asked, answer in zip(topic.partitions[:room], result.partitions, strict=False)
+                if asked.timestamp == LATEST and not answer.error_code
+            ]
+        room -= len(topic.partitions) or 1
+        if room <= 0:
+            break
+    return found
 
 
 def _is_tiered(services: Services, topic: str, asked: ListOffsetsPartition) -> bool:
@@ -173,9 +195,6 @@ def _answer(
             answer.offset, answer.timestamp, epoch = found
             if call.version >= FIRST_WITH_EPOCHS:
                 answer.leader_epoch = epoch
-            known = services.cluster.state.topics.get(topic)
-            if asked.timestamp == LATEST and answer.offset > partition.start and known is not None:
-                services.readers.note_lookup(call, known.id.bytes, asked.partition_index, answer.offset)
     yield 1
 
 

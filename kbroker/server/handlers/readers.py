@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from math import inf
 
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.groups.classic.group import ClassicGroup
 from kbroker.protocol.messages.own import (
     AssignedGroup,
     DescribeReadersRequest,
@@ -48,13 +50,18 @@ def handle_describe_readers(
     fetches = [
         each for each in readers.fetches(topic.id.bytes) if each.offset in offsets.get(each.partition, ())
     ]
+    lookups = [
+        each
+        for each in readers.lookups(topic.id.bytes)
+        if each.partition in offsets and each.offset > offsets[each.partition].start
+    ]
     return DescribeReadersResponse(
         groups=[
             AssignedGroup(group_id=name, age_seconds=now - at, is_connected=is_connected)
             for name, at, is_connected in groups
         ],
         fetches=[_described(each, now) for each in fetches],
-        lookups=[_described(each, now) for each in readers.lookups(topic.id.bytes)],
+        lookups=[_described(each, now) for each in lookups],
     )
 
 
@@ -68,8 +75,14 @@ def _groups(services: Services, call: Call, names: list[str]) -> Work[list[tuple
     found = []
     for name in names:
         with suppress(KafkaError):  # another broker is the group's coordinator
-            if call.holds(Operation.DESCRIBE, Resource.GROUP, name) and services.groups.group(name):
-                found.append((name, services.readers.assigned_at(name), name in connected))
+            if call.holds(Operation.DESCRIBE, Resource.GROUP, name) and (
+                group := services.groups.group(name)
+            ):
+                # A classic group is stable once its leader has synced, but other members may not have their assignments.
+                is_pending = isinstance(group, ClassicGroup) and not group.is_synced
+                found.append(
+                    (name, inf if is_pending else services.readers.assigned_at(name), name in connected)
+                )
         yield 1
     return found
 
