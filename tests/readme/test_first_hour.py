@@ -37,7 +37,7 @@ def test_a_reader_follows_the_three_pages_with_one_environment(reader):
     assert "Editable project location" in reader.paste("pip show kbroker")  # `make run` still runs the clone
     install_in_a_project(reader, "pip install")
     assert "kbroker @ git+file://" in reader.paste("pip freeze")
-    reader.paste("pytest -q", "...3 passed...")
+    reader.paste("pytest -q", "...4 passed...")
 
 
 @pytest.mark.long
@@ -55,7 +55,7 @@ def test_uv_installs_the_fixtures_from_a_git_url(reader):
 
     install_in_a_project(reader, "uv add")
 
-    reader.paste("uv run pytest -q", "...3 passed...")
+    reader.paste("uv run pytest -q", "...4 passed...")
 
 
 def test_the_example_is_the_test_that_the_readme_shows():
