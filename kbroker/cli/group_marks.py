@@ -9,7 +9,7 @@ import click
 from kbroker.cli.output import paragraph, printable
 from kbroker.cli.time_lag import age_text, color_of, first_names
 from kbroker.client.commands import ClusterCommands
-from kbroker.client.standing import EXPLAINED_MAX, GroupStanding, Standing, Status, urgency
+from kbroker.client.standing import EXPLAINED_MAX, OVERLOOKED_ADVICE, GroupStanding, Standing, Status, urgency
 from kbroker.sizes import counted, duration_text
 
 # A lag that changes by fewer offsets per second than this is reported as steady.
@@ -30,7 +30,7 @@ def summarize_list(groups: Iterable[GroupStanding], commands: ClusterCommands) -
     if running:
         names = first_names(list(map(_with_age, running)), EXPLAINED_MAX)
         paragraph(f"{_are(len(running), 'group')} behind: {names}", fg="yellow", bold=True)
-    for has_members, cause in (False, "with no members"), (True, "only in partitions that no member reads"):
+    for has_members, cause in (False, "with no members"), (True, "only in topics that no member reads"):
         if some := [
             each.described.group_id for each in inactive if bool(each.described.members) == has_members
         ]:
@@ -42,9 +42,15 @@ def summarize_list(groups: Iterable[GroupStanding], commands: ClusterCommands) -
 
 def explain_group(group: GroupStanding, commands: ClusterCommands, *, is_watched: bool) -> None:
     """Report committed offsets that are not advancing, and suggest commands that show the records around them."""
-    if not group.marked:
+    overlooked = [f"{topic}-{partition}" for topic, partition in group.overlooked]
+    if not (group.marked or overlooked):
         return
     click.echo()
+    if overlooked:
+        names = first_names(overlooked, EXPLAINED_MAX)
+        paragraph(
+            f"records are waiting in {names}, which no member is assigned. {OVERLOOKED_ADVICE}", fg="yellow"
+        )
     if leftovers := group.leftover_topics:
         _propose(
             f"no member reads {first_names(leftovers, EXPLAINED_MAX)}. If the group no longer needs these offsets, run",
@@ -53,7 +59,8 @@ def explain_group(group: GroupStanding, commands: ClusterCommands, *, is_watched
                 for topic in leftovers[:EXPLAINED_MAX]
             ],
         )
-    if not (marked := [each for each in group.marked if each.place[0] not in leftovers]):
+    marked = [each for each in group.marked if not (each.is_overlooked or each.place[0] in leftovers)]
+    if not marked:
         return
     shown = marked[:EXPLAINED_MAX]
     for each in shown:

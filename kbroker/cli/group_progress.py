@@ -413,7 +413,7 @@ def _with_short_ids(described: Description, cells: list[Row]) -> list[Row]:
     return [{**row, "member": cell_of(row)} for row in cells]
 
 
-NOTHING = Progress(*[None] * len(Progress._fields))
+NOTHING = Progress(None, None, None, None, None, None, None, None)
 _RETRY_FIELDS = ("topic", "partition", "records", "next_due_ms", "holds_back")
 _EXPIRED_FIELDS = ("topic", "partition", "records", "last_ago_ms")
 

@@ -54,8 +54,8 @@ def columns(subject: str) -> tuple[Column, Column]:
         Column(
             "status",
             "status",
-            "`ok`, `behind` if the time lag is a minute or more, or `inactive` if no member reads the records that "
-            f"are behind. Only `group describe --watch` can show `stuck`. {only}",
+            "`ok`, `behind` if the time lag is a minute or more, or `inactive` if no member reads the topic that "
+            f"is behind. Only `group describe --watch` can show `stuck`. {only}",
         ),
     )
 
@@ -114,12 +114,16 @@ def _explain(subject: str, doubt: Doubt, groups: Sequence[GroupStanding], *, is_
 
     words = str(doubt)
     if doubt is Doubt.DENIED:
-        words = f"you are not authorized to read {_unreadable_topics(groups)}"
+        unreadable = {topic for group in groups for topic in group.unreadable}
+        words = f"you are not authorized to read {_topics_in_words(unreadable)}"
+    elif doubt is Doubt.HIDDEN:
+        hidden = {topic for group in groups for topic, _ in group.doubts[doubt]}
+        words = f"you do not have the DESCRIBE permission on {_topics_in_words(hidden)}"
     elif doubt is Doubt.NOT_READ:
         words += ". A broker or its bucket may be down" if is_asked else ". Pass --time-lag to raise them"
     paragraph(f"the time lag of {subject} is unknown: {words}", err=True)
 
 
-def _unreadable_topics(groups: Sequence[GroupStanding]) -> str:
-    first, *others = sorted({topic for group in groups for topic in group.unreadable})
+def _topics_in_words(topics: set[str]) -> str:
+    first, *others = sorted(topics)
     return f"{first} and {counted(len(others), 'other topic')}" if others else first

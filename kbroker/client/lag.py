@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -25,7 +25,7 @@ from kbroker.client.group_kinds import CLASSIC, CONSUMER, KINDS, SHARE, STREAMS,
 from kbroker.client.groups import committed, committed_of_all, describe_listed
 from kbroker.client.share_offsets import start_offsets
 from kbroker.client.tasks import all_of
-from kbroker.errors import KafkaError
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import ListedGroup
 
 # The maximum number of groups in one request. A larger request would delay the broker's other clients.
@@ -46,6 +46,7 @@ class Progress(NamedTuple):
     member: str | None
     client: str | None
     host: str | None
+    is_hidden: bool = False  # whether the user may not describe the topic, and so cannot see its offsets
 
     @property
     def place(self) -> Place:
@@ -143,14 +144,21 @@ async def _with_ends(
     topics = {topic for each in groups.values() for topic, _ in each.committed}
     listed = (await cluster.metadata(sorted(topics))).topics if topics else []
     counts = {topic.name or "": len(topic.partitions) for topic in listed}
+    # A classic group's assignments also name topics that the user may not describe.
+    hidden = {
+        topic.name or "" for topic in listed if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    }
     places = {
         group: {
             (topic, index) for topic in _topics_read(each) for index in range(counts.get(topic, 0))
         }.union(each.committed)
         for group, each in groups.items()
     }
-    ends = await known_offsets(cluster, set().union(*places.values()), LATEST)
-    return {group: (each.described, _rows(each, places[group], ends)) for group, each in groups.items()}
+    visible = {place for own in places.values() for place in own if place[0] not in hidden}
+    ends = await known_offsets(cluster, visible, LATEST)
+    return {
+        group: (each.described, _rows(each, places[group], ends, hidden)) for group, each in groups.items()
+    }
 
 
 def _topics_read(offsets: _Offsets) -> set[str]:
@@ -231,7 +239,9 @@ async def _offsets_of(
     return _Offsets(described, {**offsets, **known})
 
 
-def _rows(offsets: _Offsets, places: Iterable[Place], ends: Mapping[Place, int]) -> list[Progress]:
+def _rows(
+    offsets: _Offsets, places: Iterable[Place], ends: Mapping[Place, int], hidden: Container[str]
+) -> list[Progress]:
     owners, rows = _owners(offsets.described), []
     for place in sorted(places):
         offset, end = offsets.committed.get(place), ends.get(place)
@@ -241,7 +251,8 @@ def _rows(offsets: _Offsets, places: Iterable[Place], ends: Mapping[Place, int])
             lag = offsets.counted.get(place)
         else:
             lag = max(end - offset, 0) if end is not None and offset is not None else None
-        rows.append(Progress(*place, offset, end, lag, *owners.get(place, (None, None, None))))
+        member, client, host = owners.get(place, (None, None, None))
+        rows.append(Progress(*place, offset, end, lag, member, client, host, place[0] in hidden))
     return rows
 
 

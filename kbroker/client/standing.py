@@ -4,8 +4,9 @@ A running group always has some lag, so the number of unread offsets proves noth
 
 - One observation can show that a group is *behind*: its oldest unread record is at least a minute old. That record's
   timestamp may be an old event time, so a group that is behind may still be making progress.
-- A partition that is behind and that no member reads is *inactive*. The group may have crashed, be between two runs or
-  be abandoned, or it may have moved on to other topics.
+- A partition that is behind is *inactive* if no member reads its topic. The group may have crashed, be between two runs
+  or be abandoned, or it may have moved on to other topics. An added partition that the members have not noticed is
+  *overlooked* instead. The group still needs its records, so it is behind there.
 - A partition is *stuck* if it has had a member, the same unread record and no progress throughout a minute. That takes
   repeated observations, which a `GroupWatch` remembers, and a read of the record, because an offset may be a transaction
   marker.
@@ -40,6 +41,11 @@ LOOKUP_SECONDS, READS_PER_BROKER = 1.0, 300
 EXPLAINED_MAX = 5
 # The number of offsets on each side of the committed offset that help the user to find a failing record.
 SURROUNDING_OFFSETS = 5
+# The usual cause of an overlooked partition, and its remedy.
+OVERLOOKED_ADVICE = (
+    "The consumers have probably not noticed that partitions were added. Restart them, or wait for their next "
+    "metadata refresh, which by default happens every 5 minutes"
+)
 
 
 class Status(StrEnum):
@@ -54,6 +60,7 @@ class Status(StrEnum):
 class Doubt(StrEnum):
     """The reason why a group's status in a partition is unknown. A group is explained by the first one that applies."""
 
+    HIDDEN = "you do not have the DESCRIBE permission on the topic"
     DENIED = "you are not authorized to read the topic"
     NO_LEADER = "the partition's leader did not report its lag"
     UNASSIGNED = "a partition has records, but no committed offset and no member"
@@ -81,6 +88,7 @@ class Standing(NamedTuple):
     history: History = History()
     status: Status | None = None
     is_uncommitted: bool = False  # whether the partition may have records, but has no committed offset
+    is_overlooked: bool = False  # whether members read the topic, but none is assigned this partition
 
     @property
     def place(self) -> Place:
@@ -164,9 +172,15 @@ class GroupStanding(NamedTuple):
     @property
     def leftover_topics(self) -> list[str]:
         """The topics that no member reads, and in which the group is inactive although it has members."""
-        read = {topic for topic, _ in assigned_places(self.described) or ()}
         inactive = {each.place[0] for each in self.partitions if each.status is Status.INACTIVE}
-        return sorted(inactive - read) if self.described.members else []
+        return sorted(inactive) if self.described.members else []
+
+    @property
+    def overlooked(self) -> list[Place]:
+        """The partitions with waiting records that no member is assigned, although members read their topic."""
+        return [
+            each.place for each in self.partitions if each.is_overlooked and (each.lag or each.is_uncommitted)
+        ]
 
     @property
     def marked(self) -> list[Standing]:
@@ -185,6 +199,8 @@ def urgency(each: Standing | GroupStanding) -> tuple[int, int, int]:
 
 
 def _doubt_of(each: Standing, unreadable: frozenset[str]) -> Doubt:
+    if each.progress.is_hidden:
+        return Doubt.HIDDEN
     if each.is_uncommitted and each.progress.end is not None:
         return Doubt.UNCOMMITTED if each.progress.member else Doubt.UNASSIGNED
     if each.lag is None:
@@ -196,7 +212,7 @@ def _doubt_of(each: Standing, unreadable: frozenset[str]) -> Doubt:
 
 def status_of(each: Standing, *, is_assigned: bool) -> Status | None:
     """Return the status of a group in one partition. `is_assigned` is False if no member reads the partition."""
-    behind = Status.BEHIND if is_assigned else Status.INACTIVE
+    behind = Status.BEHIND if is_assigned or each.is_overlooked else Status.INACTIVE
     if each.lag == 0:
         return Status.OK
     if each.lag is None:
@@ -265,16 +281,18 @@ def judge(
     read = [(row, lookup.unread.get((row.place, row.committed or 0)) if row.lag else None) for row in rows]
     histories = watch.add(now, described, read) if watch else [History()] * len(rows)
     assigned, partitions = assigned_places(described), []
+    topics_read = {topic for topic, _ in assigned or ()}
     for (row, unread), history in zip(read, histories, strict=True):
         is_recent = (row.place, row.committed) in lookup.recent
         is_empty = row.end == 0 or row.place in lookup.empty
         # A share group without members has no start offset in the partitions that it has never fetched.
         is_expected = bool(described.members) or described.kind != SHARE
         is_uncommitted = row.committed is None and is_expected and not is_empty
-        facts = Standing(row, unread, _age_ms(row, unread, now_ms), is_recent, history, None, is_uncommitted)
-        partitions.append(
-            facts._replace(status=status_of(facts, is_assigned=has_member(row.place, assigned)))
-        )
+        is_assigned = has_member(row.place, assigned)
+        is_overlooked = not is_assigned and row.topic in topics_read
+        age_ms = _age_ms(row, unread, now_ms)
+        facts = Standing(row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked)
+        partitions.append(facts._replace(status=status_of(facts, is_assigned=is_assigned)))
     unreadable = frozenset(row.place[0] for row in rows if row.place[0] in lookup.unreadable)
     return _in_total(described, partitions, unreadable)
 

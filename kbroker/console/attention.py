@@ -54,7 +54,8 @@ class Summary(NamedTuple):
     total: int | None = None  # the number of groups, or None if they could not be listed
     listed: Sequence[GroupStanding] = ()  # the most urgent groups that need attention
     unlisted: int = 0  # the number of groups that need attention but do not fit in `listed`
-    long_inactive: Named = Named()
+    long_inactive: Named = Named()  # groups without members
+    with_leftovers: Named = Named()  # running groups that are behind only in topics that they left long ago
     unchecked: Named = Named()
     silent: Sequence[int] = ()  # ids of the brokers that did not respond, whose groups are missing
 
@@ -144,24 +145,18 @@ class Attention:
             if each.group_id not in found or found[each.group_id].is_unchecked
         ]
         # A group that stopped an hour ago is more likely to be missed than one that stopped last month.
-        long_inactive = [
-            each.described.group_id
-            for each in sorted(filter(_is_long_inactive, marked), key=_staleness)
-            if not each.is_unchecked
-        ]
+        old = [each for each in marked if _is_long_inactive(each) and not each.is_unchecked]
+        old.sort(key=lambda each: each.age_ms or 0)
         return Summary(
             began,
             len(listed),
             urgent[:EXPLAINED_MAX],
             len(urgent[EXPLAINED_MAX:]),
-            Named.of(long_inactive, found),
+            Named.of([each.described.group_id for each in old if not each.described.members], found),
+            Named.of([each.described.group_id for each in old if each.described.members], found),
             Named.of(unchecked, found),
             sorted(cluster.silent),
         )
-
-
-def _staleness(group: GroupStanding) -> tuple[bool, int]:
-    return bool(group.described.members), group.age_ms or 0
 
 
 def _is_long_inactive(group: GroupStanding) -> bool:

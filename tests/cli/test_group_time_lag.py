@@ -231,7 +231,7 @@ def test_leftover_offsets_are_inactive_and_the_proposed_command_deletes_them(cli
         cli(*shlex.split(proposed), "-b", broker.bootstrap_servers)
 
         assert [] == cli("group", "list", "--behind", "-b", broker.bootstrap_servers).rows
-    assert "1 group is inactive (behind, only in partitions that no member reads): billing" in listed
+    assert "1 group is inactive (behind, only in topics that no member reads): billing" in listed
     assert "no member reads legacy" in described
 
 
@@ -255,6 +255,36 @@ def test_the_lag_covers_partitions_that_the_group_has_not_noticed(cli):
     assert ["0", "1"] == [row[1] for row in stopped.rows]
     for told in running, stopped:
         assert "1 partition is unknown: a partition has records, but no committed offset" in told.err
+
+
+def test_records_in_an_added_partition_are_behind_and_the_advice_is_to_restart_or_wait(tmp_path):
+    with Broker() as broker, RawClient(address_of(broker.bootstrap_servers)) as raw:
+        broker.create_topic("orders", 2)
+        broker.produce("orders", "x", partition=1, timestamp=int(1000 * (time.time() - 7200)))
+        member = join(raw, "billing", assignment("orders", 1), 600_000)
+        assert 0 == member.commit_all({("orders", 0): 0, ("orders", 1): 0})
+
+        command = "kbroker group describe billing --time-lag"
+        shown = " ".join(type_into_terminal(command, tmp_path, broker.bootstrap_servers, 100)[1].split())
+
+    assert "2 h behind" in shown
+    assert (
+        "waiting in orders-1, which no member is assigned. The consumers have probably not noticed" in shown
+    )
+    assert not re.search("delete-offsets|a record stops", shown)
+
+
+def test_a_topic_that_the_user_may_not_describe_is_named_with_the_missing_permission(cli):
+    options = AUTHORIZER | {"allow.everyone.if.no.acl.found": True}
+    with Broker(options) as broker, RawClient(address_of(broker.bootstrap_servers)) as raw:
+        broker.produce("orders", "x")
+        assert 0 == join(raw, "billing", assignment("orders", 1), 600_000).commit("orders", 0)
+        set_acls(raw, allow("DESCRIBE", "TOPIC", "orders", user="anne"))
+
+        for arguments in ["list"], ["describe", "billing"]:
+            told = cli("group", *arguments, "--time-lag", "-b", broker.bootstrap_servers)
+
+            assert "is unknown: you do not have the DESCRIBE permission on orders" in told.err
 
 
 def test_a_timestamp_in_the_future_is_named_as_the_reason_for_an_unknown_time_lag(cli):

@@ -122,7 +122,7 @@ def test_the_overview_names_the_groups_that_it_could_not_check_and_says_why():
     assert 200 == page.status
     for words in (
         "Overview Healthy",
-        "Checked 1 other group ",
+        "Checked 1 of 4 groups ",
         "3 groups could not be checked",
         "refused · Its coordinator rejected the request",
         f"uncommitted · {uncommitted}",
@@ -145,15 +145,42 @@ def test_the_overview_names_groups_with_leftover_offsets_after_a_blocked_group()
             form = visitor.get(blocked.link("Reset this partition"))
 
     assert re.search(
-        r"blocked behind .* 6 groups have been inactive .* No member reads legacy.* and 1 more", overview.text
+        r"blocked behind .* 6 groups are running, but have old offsets .* No member reads legacy.* and 1 more",
+        overview.text,
     )
     assert ("Where it is" in moved.text, "group delete-offsets moved-0 --topic legacy" in moved.text) == (
         False,
         True,
     )
+    assert ("inactive for a long time" in overview.text, "Equivalent command" in moved.text) == (False, False)
     assert "take its offset from the consumer's log" in blocked.text
     assert list(range(3, 15)) == sorted(nearby.offsets)
     assert b'name="to" value=""' in form.body  # the console cannot know which record to skip
+
+
+def test_a_group_that_has_not_noticed_an_added_partition_needs_attention_and_keeps_its_offsets():
+    with Broker() as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
+        broker.create_topic("orders", 2)
+        broker.produce("orders", "x", partition=1, timestamp=int(1000 * (time.time() - 7200)))
+        member = join(client, "grown", assignment("orders", 1))
+        assert 0 == member.commit_all({("orders", 0): 0, ("orders", 1): 0})
+        with console(broker.bootstrap_servers) as running:
+            overview, own = map(Visitor.with_link(running.link).get, ("/", "/groups/grown"))
+
+    assert re.search("need attention .* grown behind .* orders-1 at offset 0, which no member", overview.text)
+    assert "have probably not noticed that partitions were added. Restart them" in own.text
+    assert not re.search("delete-offsets|a record stops", own.text)
+
+
+def test_the_preview_of_a_skip_warns_and_links_to_the_skipped_records(visitor, topic, send, stand_at):
+    send(b"a", b"b", b"c", b"d")
+    stand_at(1)
+
+    skip, rewind = (visitor.get(f"/groups/{topic}/reset", to=offset) for offset in (3, 0))
+
+    assert "The group will never process skipped records" in skip.text
+    assert [1, 2] == sorted(visitor.get(skip.link("Show skipped records")).offsets)
+    assert "skipped records" not in rewind.text
 
 
 def test_a_group_is_told_of_offsets_that_were_deleted_before_it_read_them(

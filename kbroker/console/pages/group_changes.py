@@ -65,6 +65,7 @@ async def reset(page: Page) -> Response:
     return page.render(
         "reset.html",
         plan=plan,
+        skipping={place for place, offset in plan.new.items() if plan.old.get(place, offset) < offset},
         outdated=outdated,
         hidden=hidden,
         command=None if plan.has_members else _command(page),

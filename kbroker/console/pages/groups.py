@@ -28,7 +28,7 @@ from kbroker.client.open_transactions import Hold, holds
 from kbroker.client.resending import receipts
 from kbroker.client.resending.trust import Targets
 from kbroker.client.retries import Retries, retries_of
-from kbroker.client.standing import EXPLAINED_MAX, GroupStanding, Standing, urgency
+from kbroker.client.standing import EXPLAINED_MAX, OVERLOOKED_ADVICE, GroupStanding, Standing, urgency
 from kbroker.console.attention import Named
 from kbroker.console.page import Missing, Page
 from kbroker.console.pages.selection import decoder_of
@@ -186,7 +186,7 @@ async def show(page: Page) -> Response:
     leftovers = total.leftover_topics
 
     def is_explained(each: Standing) -> bool:
-        if each.place[0] in leftovers:
+        if each.is_overlooked or each.place[0] in leftovers:
             return False
         has_lost_records = bool(each.unread and each.unread.deleted)
         return each.is_marked or has_lost_records or bool(each.lag and not described.members)
@@ -210,6 +210,7 @@ async def show(page: Page) -> Response:
         behind_count=len(behind),
         held=held,
         leftovers=leftovers[:EXPLAINED_MAX],
+        overlooked_advice=OVERLOOKED_ADVICE,
         retries=sorted(retries, key=lambda each: each.next_due_ms),
         expired_locks=sorted(expired_locks, key=lambda each: each.last_ago_ms),
         discards=await _discards(page) if described.kind == SHARE else None,
