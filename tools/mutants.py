@@ -2,6 +2,9 @@
 
     python -m tools.mutants kbroker/storage/flushing --count 50 -- tests/storage -m "not long"
 
+With `--kinds weakened`, it disables one part of a condition instead. That finds the guards that matter only in a
+combination of circumstances that no test has.
+
 The arguments behind `--` go to pytest. A first run finds the tests that reach each statement. Each mutant then meets only
 these, quickest first, in a forked process. No file is changed, so a broker in a child process runs without the mutation.
 """
@@ -34,6 +37,9 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 DELETABLE = (ast.Assign, ast.AugAssign, ast.Expr, ast.Raise, ast.Delete, ast.Break, ast.Continue)
+CONDITIONAL = (ast.If, ast.While)
+EDITABLE = (*DELETABLE, *CONDITIONAL, ast.AnnAssign, ast.For, ast.Return)
+KINDS = ("deleted", "inverted", "weakened")
 # A test hangs if it takes this many times as long as without the mutation, and these seconds more.
 HANG_TIMES = 10
 HANG_SECONDS = 10
@@ -46,11 +52,12 @@ Edit = Callable[[ast.stmt], list[ast.stmt]]
 
 @dataclass(frozen=True, order=True)
 class Mutant:
-    """A statement that is deleted, or a condition that is inverted."""
+    """A statement that is deleted, or a condition that is inverted or weakened."""
 
     path: Path
     line: int
     change: str
+    part: int | None = None  # for a weakened condition, the index in `_parts_of` its statement
 
     def __str__(self) -> str:
         return f"{self.path}:{self.line}: {self.change}"
@@ -72,7 +79,11 @@ def mutants_of(path: Path) -> set[Mutant]:
         if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef) or function.name == "__init__":
             continue
         for node in ast.walk(function):
-            if isinstance(node, ast.If | ast.While):
+            if isinstance(node, EDITABLE):
+                for index, (part, value) in enumerate(_parts_of(node)):
+                    change = f"weakened `{ast.unparse(part)}` to {value}"
+                    found.add(Mutant(path, node.lineno, change, index))
+            if isinstance(node, CONDITIONAL):
                 found.add(Mutant(path, node.lineno, f"inverted `{ast.unparse(node.test)}`"))
             elif isinstance(node, DELETABLE) and not _is_text(node):
                 found.add(Mutant(path, node.lineno, f"deleted `{ast.unparse(node)}`"))
@@ -83,15 +94,44 @@ def _is_text(node: ast.stmt) -> bool:
     return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
 
 
-def _mutate(node: ast.stmt) -> list[ast.stmt]:
-    if isinstance(node, ast.If | ast.While):
+def _parts_of(node: ast.AST) -> Iterator[tuple[ast.expr, bool]]:
+    """Yield the conditions, operands and filters in a statement, each with the value that disables it."""
+    if isinstance(node, ast.If | ast.IfExp):
+        yield node.test, True
+    elif isinstance(node, ast.comprehension):
+        yield from ((each, True) for each in node.ifs)
+    elif isinstance(node, ast.BoolOp) and not isinstance(
+        node.values[-1], ast.Constant
+    ):  # not a default value
+        yield from ((each, isinstance(node.op, ast.And)) for each in node.values)
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.stmt):
+            yield from _parts_of(child)
+
+
+class _Weakener(ast.NodeTransformer):
+    def __init__(self, part: ast.expr, value: bool) -> None:
+        self._part, self._value = part, value
+
+    def visit(self, node: ast.AST) -> Any:
+        if node is not self._part:
+            return self.generic_visit(node)
+        # The part stays in the code, so that the function keeps its free variables.
+        return ast.BoolOp(ast.Or() if self._value else ast.And(), [ast.Constant(self._value), self._part])
+
+
+def _mutate(part: int | None, node: ast.stmt) -> list[ast.stmt]:
+    if part is not None:
+        return [_Weakener(*list(_parts_of(node))[part]).visit(node)]
+    if isinstance(node, CONDITIONAL):
         node.test = ast.UnaryOp(ast.Not(), node.test)
         return [node]
     return [ast.If(ast.Constant(False), [node], [])]  # its names stay local, and a generator stays one
 
 
-def _probe(number: int, node: ast.stmt) -> list[ast.stmt]:
-    return [ast.Expr(ast.Call(ast.Name(PROBE, ast.Load()), [ast.Constant(number)], [])), node]
+def _probe(numbers: list[int], node: ast.stmt) -> list[ast.stmt]:
+    calls = (ast.Call(ast.Name(PROBE, ast.Load()), [ast.Constant(number)], []) for number in numbers)
+    return [*map(ast.Expr, calls), node]
 
 
 class _Editor(ast.NodeTransformer):
@@ -100,7 +140,7 @@ class _Editor(ast.NodeTransformer):
 
     def visit(self, node: ast.AST) -> Any:
         self.generic_visit(node)
-        if isinstance(node, (*DELETABLE, ast.If, ast.While)) and node.lineno in self._edits:
+        if isinstance(node, EDITABLE) and node.lineno in self._edits:
             return self._edits[node.lineno](node)
         return node
 
@@ -145,8 +185,11 @@ class MutationRun:
         self._functions = {path: _functions_of(path) for path in {mutant.path for mutant in self._mutants}}
         gc.freeze()
         probes: dict[Path, dict[int, Edit]] = {path: {} for path in self._functions}
+        numbers: dict[tuple[Path, int], list[int]] = {}
         for number, mutant in enumerate(self._mutants):
-            probes[mutant.path][mutant.line] = partial(_probe, number)
+            numbers.setdefault((mutant.path, mutant.line), []).append(number)
+        for (path, line), some in numbers.items():
+            probes[path][line] = partial(_probe, some)
         first = self._run(probes, dict.fromkeys(session.items, TEST_SECONDS_MAX))
         for test, outcome in first.items():
             if not outcome.passed:
@@ -165,7 +208,8 @@ class MutationRun:
             if left > 0:
                 limits[test] = HANG_TIMES * seconds + HANG_SECONDS
                 left -= seconds
-        if all(each.passed for each in self._run({mutant.path: {mutant.line: _mutate}}, limits).values()):
+        edits: dict[int, Edit] = {mutant.line: partial(_mutate, mutant.part)}
+        if all(each.passed for each in self._run({mutant.path: edits}, limits).values()):
             self.survivors += 1
             print(f"{mutant} passes {len(limits)} of the {len(reaching)} tests that reach it", flush=True)
 
@@ -229,10 +273,11 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--count", type=int, default=sys.maxsize, help="try a random sample of this size")
     parser.add_argument("--seed", type=int, default=0, help="of the sample")
     parser.add_argument("--seconds", type=float, default=math.inf, help="of tests for each mutant, at most")
+    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS[:2], help="the changes to try")
     split = arguments.index("--") if "--" in arguments else len(arguments)
     options = parser.parse_args(arguments[:split])
     try:
-        mutants = _chosen(options.places)
+        mutants = [each for each in _chosen(options.places) if each.change.startswith(tuple(options.kinds))]
     except OSError as error:
         parser.error(str(error))
     if not mutants:
