@@ -143,15 +143,7 @@ async def committed(
 
     For a share group without `places`, return the start offsets. `require_stable` waits for open transactions.
     """
-    topics: dict[str, list[int]] = defaultdict(list)
-    for topic, partition in places or ():
-        topics[topic].append(partition)
-    request = OffsetFetchRequest(
-        group_id=group,
-        topics=None
-        if places is None
-        else [OffsetFetchRequestTopic(name=name, partition_indexes=parts) for name, parts in topics.items()],
-    )
+    request = OffsetFetchRequest(group_id=group, topics=None if places is None else _by_topic(places))
 
     async def fetch() -> dict[Place, Committed]:
         coordinator = await cluster.coordinator(group)
@@ -174,6 +166,27 @@ async def committed(
         return found
     starts = (await share_offsets.start_offsets(cluster, group)).items()
     return {place: Committed(at.offset, "", at.leader_epoch) for place, at in starts if at.offset is not None}
+
+
+async def pending_in_transactions(cluster: Cluster, group: str, places: Iterable[Place]) -> set[Place]:
+    """Return those of `places` in which an open transaction has sent an offset for the group. Asks only once."""
+    request = OffsetFetchRequest(group_id=group, topics=_by_topic(places), require_stable=True)
+    coordinator = await cluster.coordinator(group)
+    answer = await coordinator.ask(request, oldest=ONE_GROUP, newest=ONE_GROUP)
+    raise_error(answer)
+    return {
+        (topic.name, part.partition_index)
+        for topic in answer.topics
+        for part in topic.partitions
+        if part.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT
+    }
+
+
+def _by_topic(places: Iterable[Place]) -> list[OffsetFetchRequestTopic]:
+    topics: dict[str, list[int]] = defaultdict(list)
+    for topic, partition in places:
+        topics[topic].append(partition)
+    return [OffsetFetchRequestTopic(name=name, partition_indexes=parts) for name, parts in topics.items()]
 
 
 async def committed_of_all(coordinator: Connection, groups: list[str]) -> dict[str, dict[Place, int]]:

@@ -18,7 +18,8 @@ from typing import NamedTuple, TypeGuard
 from kbroker.client.admin import Place
 from kbroker.client.cluster import RETRY_SECONDS_MAX, Cluster
 from kbroker.client.errors import ClientError, raise_error
-from kbroker.client.groups import committed, describe_group
+from kbroker.client.groups import committed, describe_group, pending_in_transactions
+from kbroker.client.partial_changes import listed_places
 from kbroker.client.resets import effect_of_move
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import (
@@ -185,7 +186,43 @@ async def _after_write(cluster: Cluster, started: Started, reported: list[ResetP
         return Outcome(False, "waiting for the consumers to fetch the new offsets", partitions)
     if waited < COMMIT_SECONDS and any(each.is_fetched and each.first_commit < 0 for each in undecided):
         return Outcome(False, "checking that the group's next commits agree with the reset", partitions)
+    waits = await _waits_for_transactions(cluster, started.group, undecided)
+    for each in undecided:
+        if each.holder and (wait := waits.get(each.holder.member_id)) and each.first_commit < 0:
+            partitions[_place(each)] = _judge(each, started.moves[_place(each)], wait)
     return Outcome(True, _verdict(started.group, partitions), partitions)
+
+
+async def _waits_for_transactions(
+    cluster: Cluster, group: str, reported: list[ResetPartition]
+) -> dict[str, str]:
+    """Return an explanation, by member id, for each silent holder that an open transaction can hold back.
+
+    A consumer repeats its whole OffsetFetch while any partition in it has a pending transactional offset. So the consumer
+    can be waiting even though the coordinator has already returned the new offset to it.
+    """
+    silent = {each.holder.member_id for each in reported if _is_known(each.holder) and each.first_commit < 0}
+    if not silent:
+        return {}
+    try:
+        members = [
+            each for each in (await describe_group(cluster, group)).members if each.member_id in silent
+        ]
+        assigned = [place for member in members for place in member.assigned]
+        pending = await pending_in_transactions(cluster, group, assigned)
+    except (KafkaError, ClientError):
+        return {}  # the result is already known, and must not be lost for want of an explanation
+    return {
+        member.member_id: (
+            f"An open transaction has sent offsets for this group in {listed_places(sorted(places))}, and a "
+            "consumer cannot fetch its offsets until that transaction ends or times out. The consumer then "
+            "continues without a restart. The new offset is safe, because it supersedes the offsets that were "
+            f"sent before the reset. To find the transaction, run `{cluster.commands.line('transaction list')}`. "
+            f"To abort it, which discards its records, run `{cluster.commands.line('transaction abort', 'ID')}`"
+        )
+        for member in members
+        if (places := pending.intersection(member.assigned))
+    }
 
 
 async def _may_be_fetched(cluster: Cluster, group: str, unfetched: list[ResetPartition]) -> bool:
@@ -197,8 +234,8 @@ async def _may_be_fetched(cluster: Cluster, group: str, unfetched: list[ResetPar
     return described.group_state != "Stable" or not assigned.isdisjoint(map(_place, unfetched))
 
 
-def _judge(reported: ResetPartition, previewed: Move) -> PartitionOutcome:
-    """Return the outcome in a partition whose new offset is written."""
+def _judge(reported: ResetPartition, previewed: Move, wait: str = "") -> PartitionOutcome:
+    """Return the outcome in a partition whose new offset is written. `wait` explains what holds its consumer back."""
     new, old = reported.offset, None if reported.old_offset < 0 else reported.old_offset
     if previewed.old is None and old == new == 0:
         old = None  # the reset itself has committed that offset, before its first rebalance
@@ -208,7 +245,7 @@ def _judge(reported: ResetPartition, previewed: Move) -> PartitionOutcome:
     elif not reported.is_fetched:
         result, text = Result.UNFETCHED, f"offset {new} was written, but "
         if _is_known(reported.holder):
-            text += f"{_named(reported.holder)} has not fetched it. Restart that consumer"
+            text += f"{_named(reported.holder)} has not fetched it. {wait or 'Restart that consumer'}"
         else:
             text += (
                 "no member of the group has the partition. A consumer that starts will begin at that offset"
@@ -220,6 +257,8 @@ def _judge(reported: ResetPartition, previewed: Move) -> PartitionOutcome:
             if reported.first_commit >= 0
             else "not committed a later offset yet"
         )
+        if wait:
+            text += f". The consumer may still be waiting. {wait}"
     if old not in (None, previewed.old):
         text += f". The group had committed {old} before the write, so the reset {effect_of_move(old, new)}"
     if reported.is_former_holder_gone and _is_known(reported.former_holder):

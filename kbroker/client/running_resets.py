@@ -61,13 +61,13 @@ async def plan_running_reset(
     """Turn the plan for a group that has members into a plan that does not need them to stop. Changes nothing.
 
     `uncommitted` is the position for the other assigned partitions that have records but no committed offset. Without
-    it, such partitions are an obstacle. The plan is returned unchanged if the coordinator cannot reset a running group.
+    it, such partitions are an obstacle. So is a coordinator that cannot reset a running group.
     """
     if len(plan.new) > RESET_PARTITIONS_MAX:
         return plan._replace(obstacle=_too_large(group))
     response = await _validate(cluster, group, plan.old, plan.new)
     if response is None:
-        return plan
+        return plan._replace(obstacle=f"{plan.obstacle}, because this broker cannot reset a running group")
     if obstacle := _obstacle_in(response, group):
         return plan._replace(obstacle=obstacle)
     if is_shift:

@@ -8,10 +8,10 @@ import shlex
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 from kbroker.cli import running_reset
 from kbroker.client import reset_outcomes, running_resets
@@ -222,15 +222,16 @@ def test_a_running_group_cannot_be_shifted(cli, broker, start):
     assert {0: 2, 1: 5} == offsets_of(broker, application)
 
 
-def test_a_coordinator_without_the_api_refuses_as_before(start, reset, monkeypatch):
+def test_a_coordinator_without_the_api_refuses_and_the_flag_is_not_proposed(start, reset, monkeypatch):
     application, offers = start({0: 2, 1: 5}), Connection.offers
     monkeypatch.setattr(
         Connection, "offers", lambda self, api: api is not ResetRunningGroupRequest and offers(self, api)
     )
-    refusal = f"Error: group {application.name} has a member (Stable). Stop its consumers first\n"
+    refusal = f"Error: group {application.name} has a member (Stable). Stop its consumers first"
+    reason = "because this broker cannot reset a running group"
 
-    assert refusal == reset(application, 3, "--execute", code=1).err
-    assert refusal == reset(application, 3, "--execute", "--running", code=1).err
+    assert f"{refusal}\n" == reset(application, 3, "--execute", code=1).err
+    assert f"{refusal}, {reason}\n" == reset(application, 3, "--execute", "--running", code=1).err
 
 
 def test_share_and_streams_groups_are_refused_and_the_flag_is_not_proposed(cli, broker):
@@ -342,6 +343,38 @@ def test_a_consumer_that_does_not_fetch_the_new_offset_is_named(start, reset, mo
     assert re.search(
         "client invoices on 127.0.0.1 .* has not fetched it. Restart that consumer", row["detail"]
     )
+
+
+@pytest.mark.parametrize(("pending", "code", "result"), [(0, 1, "unfetched"), (1, 0, "verified")])
+def test_a_transaction_that_holds_the_consumer_back_is_named_as_the_cause(
+    cli, broker, start, reset, monkeypatch, pending, code, result
+):
+    application, has_partition = start({0: 5, 1: 5}), threading.Event()
+    name = application.name
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": name})
+    producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    with closing(Consumer({"bootstrap.servers": broker.bootstrap_servers, "group.id": name})) as outsider:
+        group = outsider.consumer_group_metadata()
+    producer.send_offsets_to_transaction([TopicPartition(name, pending, 5)], group, LIMIT_S)
+
+    async def outcome_of(cluster, started):
+        is_hopeless = result == "unfetched" and has_partition.is_set()
+        monkeypatch.setattr(reset_outcomes, "FETCH_SECONDS", 0 if is_hopeless else LIMIT_S)
+        return await reset_outcomes.outcome_of(cluster, started)
+
+    application.on_assign = lambda places: any(each.partition == 0 for each in places) and has_partition.set()
+    monkeypatch.setattr(running_reset, "outcome_of", outcome_of)
+
+    [row] = reset(application, 3, "--running", "--execute", "-o", "json", code=code).json["offsets"]
+
+    assert (result, False) == (row["result"], "Restart" in row["detail"])
+    assert f"An open transaction has sent offsets for this group in {name}:{pending}, and" in row["detail"]
+    assert [] == application.offsets_in(0)[5:]
+    find, abort = re.findall(r"`kbroker ([^`]+)`", row["detail"])
+    assert name in cli(*shlex.split(find)).out
+    cli(*shlex.split(abort.replace("ID", name)), "--yes")
+    eventually(lambda: application.offsets_in(0)[5:], equals=[3, 4])
 
 
 def test_the_command_does_not_wait_for_a_topic_that_no_member_reads(cli, start, topic, monkeypatch):
