@@ -76,11 +76,34 @@ def test_usual_forms_of_claims_and_a_small_clock_skew_are_accepted(claims):
         ({"exp": None}, "no valid exp"),
         ({"exp": NOW * 1000}, "no valid exp"),
         ({"nbf": NOW + 31}, "not valid for another 31 s"),
-        ({"sub": " "}, "no claim 'sub'"),
+        ({"nbf": NOW - 60, "exp": NOW - 30}, "expired 30 s ago"),
+        *(({"nbf": each}, "no valid exp or nbf") for each in (-1, True, str(NOW + 60))),
+        *(({"sub": each}, "no claim 'sub'") for each in (" ", "\xa0", 1, ["ann"])),
     ],
 )
 def test_a_token_with_a_wrong_claim_is_refused(claims, why):
     assert why in outcome(signed(**claims)).why
+
+
+@pytest.mark.parametrize("unchecked", ["issuer", "audiences"])
+def test_an_option_that_is_not_verified_leaves_the_other_checks(unchecked):
+    other = {"aud": "other"} if unchecked == "issuer" else {"iss": "other"}
+
+    for claims in (other, {"exp": NOW - 30}, {"nbf": NOW + 31}):
+        assert "token" == outcome(signed(**claims), **{unchecked: None}).reason
+    assert "another user" in outcome(bearer(token_of(KEY, now=NOW), "a=admin"), **{unchecked: None}).why
+
+
+def test_the_clock_skew_extends_only_the_session_of_a_token_that_has_expired():
+    assert [(NOW + 1) * 1000, (NOW + 20) * 1000] == [
+        outcome(signed(exp=NOW + seconds)).expires_ms for seconds in (1, -10)
+    ]
+
+
+def test_a_token_with_a_critical_extension_is_refused():
+    header = part({"alg": "ES256", "kid": "k", "crit": ["other"], "other": 1})
+
+    assert "not a signed JWT" in outcome(bearer(f"{header}.e30.")).why
 
 
 def test_a_broker_without_an_audience_accepts_no_token_that_has_one():
@@ -96,6 +119,7 @@ def test_an_audience_that_is_not_verified_may_be_any_or_none_and_the_issuer_stil
 
 def test_the_user_may_be_in_another_claim():
     assert "app" == outcome(signed(azp="app"), subject_claim="azp").user
+    assert "no claim 'azp'" in outcome(signed(), subject_claim="azp").why
 
 
 def test_unsigned_hmac_and_altered_tokens_are_refused():
@@ -180,6 +204,27 @@ def test_a_new_key_is_fetched_for_its_first_token_but_unknown_keys_flood_nobody(
     assert following.accepts(KEY)
     assert not any(following.accepts(old) for _ in range(5))
     assert 2 == following.provider.key_requests
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        signed(exp=NOW - 3600),
+        signed(aud="other"),
+        signed(new_key("k")),
+        bearer(token_of(KEY, now=NOW), "a=admin"),
+    ],
+    ids=["expired", "audience", "signature", "another user"],
+)
+def test_a_token_whose_key_has_to_be_fetched_gets_every_check(message):
+    known, outcomes = [], []
+    keys = SimpleNamespace(find=lambda key_id: known, refresh=lambda done: done())
+    deferred = OAuthServer(OPTIONS, keys, lambda: NOW * 1000).step(message)
+    known += parse_keys(jwks_of(KEY))
+
+    deferred.start(outcomes.append)
+
+    assert [outcome(message).why] == [each.why for each in outcomes]
 
 
 def test_a_withdrawn_key_ends_with_the_next_refresh(following):

@@ -166,6 +166,17 @@ def test_the_users_of_a_jaas_line_are_the_only_ones_of_plain(listen):
     assert {"credentials": 1} == listener.failures
 
 
+def test_a_connection_that_is_open_during_a_change_of_the_options_needs_the_new_password(listen):
+    listener = listen(LISTED | {"connections.max.reauth.ms": "5000"})
+    renewing, waiting = listener.connect(), listener.connect()
+    assert 0 == log_in(renewing, "PLAIN", "a", "b").error_code
+
+    listener.house.settings.apply_dynamic("1", {"sasl.jaas.config": 'PlainLoginModule required user_a="c";'})
+
+    assert [None, None] == [log_in(client, "PLAIN", "a", "b") for client in (renewing, waiting)]
+    assert {"credentials": 2} == listener.failures
+
+
 def test_changed_options_count_for_the_next_login_unless_they_are_wrong(listen, caplog):
     listener = listen()
 
@@ -201,13 +212,14 @@ def test_a_user_who_is_removed_from_the_users_file_can_no_longer_log_in(listen, 
     assert log_in(listener.connect(), user="di", secret="second") is None
 
 
-def test_a_configured_user_hides_a_stored_one(listen):
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
+def test_a_configured_user_hides_a_stored_one(listen, mechanism):
     listener = listen()
     stored = {1: scram.SHA_256.derive("stored", b"salt", 4096)}
     listener.house.do(AlterScramUsers([ScramChange("ann", stored), ScramChange("cy", stored)], b"key"))
 
-    assert 0 == log_in(listener.connect(), "PLAIN", "cy", "stored").error_code
-    assert log_in(listener.connect(), "PLAIN", "ann", "stored") is None
+    assert 0 == log_in(listener.connect(), mechanism, "cy", "stored").error_code
+    assert log_in(listener.connect(), mechanism, "ann", "stored") is None
 
 
 def test_a_request_after_the_end_of_the_session_closes_the_connection(listen, caplog):
@@ -254,15 +266,96 @@ def test_a_renewal_changes_neither_the_user_nor_the_mechanism_and_must_be_finish
     assert not any(map(is_served, clients))
 
 
-def test_a_session_ends_with_its_token(listen, oauth, key):
-    listener = listen(oauth | {"connections.max.reauth.ms": "60000"})
+@pytest.mark.parametrize("mechanism", ["PLAIN", "OAUTHBEARER"])
+def test_no_mechanism_lets_a_renewal_change_the_user(listen, oauth, key, mechanism):
+    listener = listen(oauth | {"sasl.enabled.mechanisms": mechanism, "connections.max.reauth.ms": "5000"})
+    client, now = listener.connect(), listener.house.clock.wall_ms() // 1000
+
+    for user in ("ann", "bob"):
+        log_in(client, mechanism, user, "secret" if mechanism == "PLAIN" else token_of(key, user, now=now))
+
+    assert "Cannot change principals" in client.receive_after(DELAY_MS).error_message
+    assert client.closed
+
+
+@pytest.mark.parametrize("limit_ms, version", [(0, 1), (5000, 0)])
+def test_a_renewal_needs_a_session_that_expires_and_a_current_handshake(listen, limit_ms, version):
+    client = listen({"connections.max.reauth.ms": str(limit_ms)}).connect()
+    log_in(client)
+
+    assert ErrorCode.ILLEGAL_SASL_STATE == handshake(client, "SCRAM-SHA-256", version).error_code
+
+
+def test_a_renewal_that_is_never_finished_does_not_keep_the_connection(listen):
+    listener = listen({"connections.max.reauth.ms": "5000"})
+    client = listener.connect()
+    log_in(client)
+    handshake(client, "SCRAM-SHA-256")
+
+    listener.wait(30_001)
+
+    assert client.closed
+
+
+def test_a_session_expires_after_a_login_with_bare_messages_too(listen):
+    listener = listen(LISTED | {"connections.max.reauth.ms": "5000"})
+    client = listener.connect()
+    handshake(client, "PLAIN", 0)
+    client.write(frame(b"\0a\0b"))
+    client.sent.clear()
+    assert is_served(client)
+
+    listener.wait(5001)
+
+    assert not is_served(client)
+
+
+def test_a_wrong_password_in_a_bare_message_gets_no_response_and_no_second_attempt(listen):
+    listener = listen(LISTED)
+    client = listener.connect()
+    handshake(client, "PLAIN", 0)
+
+    client.write(frame(b"\0a\0x") + frame(b"\0a\0b"))
+
+    assert (None, True, {}) == (
+        client.receive_after(DELAY_MS),
+        client.closed,
+        listener.authenticator.reports.logins,
+    )
+
+
+def test_a_second_password_is_not_checked_while_the_first_one_is(listen):
+    listener = listen()
+    client = listener.connect()
+    handshake(client, "PLAIN", 0)
+
+    client.write(frame(b"\0ann\0guess") + frame(b"\0ann\0secret"))
+    listener.wait(0)
+
+    assert (True, {}) == (client.closed, listener.authenticator.reports.logins)
+
+
+@pytest.mark.parametrize("limit_ms, longest_ms", [(60_000, 60_000), (0, 100_000)])
+def test_a_session_ends_with_its_token(listen, oauth, key, limit_ms, longest_ms):
+    listener = listen(oauth | {"connections.max.reauth.ms": str(limit_ms)})
     now = listener.house.clock.wall_ms() // 1000
 
     def lifetime_ms(seconds):
         token = token_of(key, now=now, exp=now + seconds)
         return log_in(listener.connect(), "OAUTHBEARER", secret=token).session_lifetime_ms
 
-    assert [10_000, 60_000] == [lifetime_ms(10), lifetime_ms(100)]
+    assert [10_000, longest_ms] == [lifetime_ms(10), lifetime_ms(100)]
+
+
+def test_a_token_that_has_expired_gets_no_more_requests_without_a_session_limit(listen, oauth, key):
+    listener = listen(oauth)
+    client, now = listener.connect(), listener.house.clock.wall_ms() // 1000
+    log_in(client, "OAUTHBEARER", secret=token_of(key, now=now, exp=now + 10))
+    assert is_served(client)
+
+    listener.wait(10_001)
+
+    assert not is_served(client)
 
 
 def test_a_refused_token_gets_no_second_attempt(listen, oauth, key):

@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kbroker.cluster.commands import AlterScramUsers, ScramChange
 from kbroker.cluster.state import ClusterState
+from kbroker.errors import ErrorCode
 from kbroker.security import watched_tls
 from kbroker.security.sasl.scram import SHA_256, SHA_512, ScramClient
 from kbroker.server.authentication.revocations import Revocations
@@ -20,6 +21,13 @@ from tests.support.trust import client_that_sends
 from tests.support.waiting import LIMIT_S, eventually
 
 RELOAD_MS = 5000
+OPTIONAL_CERTIFICATE = {"ssl.client.auth": "requested"}
+WITH_SASL = {
+    "listeners": "SASL_SSL://localhost:0",
+    "listener.name.sasl_ssl.ssl.client.auth": "required",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "kbroker.sasl.users": "ann=secret",
+}
 
 
 def store(listener, user, password="secret", mechanisms=(SHA_256, SHA_512)):
@@ -82,16 +90,53 @@ def test_all_users_that_one_change_deletes_lose_their_connections(listener, user
     assert [True, False, True, True] == [each.closed for each in clients]
 
 
-def test_a_deleted_user_loses_a_connection_that_has_renewed_its_session():
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
+@pytest.mark.parametrize("session", ["renewed", "being renewed", "expired"])
+def test_a_deleted_user_loses_a_connection_in_any_state_of_its_session(mechanism, session):
+    listener = SaslListener({"connections.max.reauth.ms": "20000"})
+    store(listener, "cy")
+    client = logged_in(listener, mechanism=mechanism)
+    if session == "renewed":
+        assert 0 == log_in(client, mechanism, "cy").error_code
+    elif session == "being renewed":
+        assert 0 == handshake(client, mechanism).error_code
+    else:
+        listener.wait(20_001)
+
+    store(listener, "cy", None)
+    assert not client.closed
+    listener.wait(10_001)
+
+    assert client.closed
+
+
+def test_a_renewal_under_another_name_does_not_hide_a_connection_from_the_deletion():
     listener = SaslListener({"connections.max.reauth.ms": "60000"})
     store(listener, "cy")
     client = logged_in(listener)
-    assert 0 == log_in(client, user="cy").error_code
+    handshake(client, "SCRAM-SHA-256")
+    assert 0 == authenticate(client, ScramClient(SHA_256, "ann", "nonce").first()).error_code
 
     store(listener, "cy", None)
     listener.wait(10_001)
 
     assert client.closed
+
+
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
+@pytest.mark.parametrize("password", [None, "another"], ids=["deleted", "changed"])
+def test_a_former_password_does_not_renew_a_session(mechanism, password):
+    listener = SaslListener({"connections.max.reauth.ms": "60000"})
+    store(listener, "cy")
+    client = logged_in(listener, mechanism=mechanism)
+
+    store(listener, "cy", password)
+
+    assert log_in(client, mechanism, "cy") is None
+    assert (ErrorCode.SASL_AUTHENTICATION_FAILED, True) == (
+        client.receive_after(101).error_code,
+        client.closed,
+    )
 
 
 def test_a_user_that_is_created_again_keeps_only_its_new_connections(listener):
@@ -229,16 +274,21 @@ def is_served(connection):
 
 
 @pytest.fixture
-def secured(tmp_path, monkeypatch):
+def secured(tmp_path, monkeypatch, request):
     monkeypatch.setattr(watched_tls, "LOOK_SECONDS", 0)
     files = Files(tmp_path)
     files.trust(ROOT, STRANGER)
-    with Broker(files.options) as broker:
+    with Broker(files.options | getattr(request, "param", {})) as broker:
         yield Secured(broker, files)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("hours", [(-24, 240), (-24, -1)], ids=["valid list", "expired list"])
+@pytest.mark.parametrize(
+    "secured, hours",
+    [({}, (-24, 240)), ({}, (-24, -1)), (OPTIONAL_CERTIFICATE, (-24, 240)), (WITH_SASL, (-24, 240))],
+    ids=["valid list", "expired list", "optional certificate", "SASL"],
+    indirect=["secured"],
+)
 def test_a_revoked_certificate_loses_its_connections_and_its_unfinished_handshakes(secured, hours):
     with secured.connect("ann") as ann, secured.connect("bob") as bob, secured.accepted() as waiting:
         assert (True, True) == (is_served(ann), is_served(bob))
