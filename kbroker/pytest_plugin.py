@@ -342,19 +342,21 @@ class _AwaitCheck:
     """A plug-in that fails a test if it did not await an async wait, which therefore checked nothing."""
 
     def pytest_runtest_logstart(self) -> None:
-        """Discard the waits of an earlier test that failed."""
-        self._forgotten()
+        """Discard the waits that an earlier test's fixtures have left."""
+        _forgotten_awaits()
 
     @pytest.hookimpl(trylast=True)  # runs after the test, and only if the test passed
     def pytest_runtest_call(self) -> None:
         """Fail the test if it has forgotten an `await`."""
-        if forgotten := self._forgotten():
-            pytest.fail(f"`{forgotten[0]}` was called without `await`, so it did not wait.", pytrace=False)
+        if forgotten := _forgotten_awaits():
+            pytest.fail(forgotten, pytrace=False)
 
-    @staticmethod
-    def _forgotten() -> list[str]:
-        waiting = sys.modules.get("kbroker.testing.waiting")
-        return [] if waiting is None else list(waiting.take_forgotten())
+
+def _forgotten_awaits() -> str:
+    """Return a message if an async wait was called but not awaited since the last call of this function."""
+    waiting = sys.modules.get("kbroker.testing.waiting")
+    names = [] if waiting is None else waiting.take_forgotten()
+    return f"`{names[0]}` was called without `await`, so it did not wait." if names else ""
 
 
 class _FaultCheck:
@@ -376,8 +378,10 @@ class _FaultCheck:
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)  # runs while pytest still captures the test's log
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """Add the brokers' logs to the test's report. If the test failed, also add its faults and recorded requests."""
+    """Add the brokers' logs to the test's report. If the test failed, add its faults, requests and missing awaits."""
     outcome = yield
+    if outcome.excinfo is not None and (forgotten := _forgotten_awaits()):
+        outcome.excinfo[1].add_note(forgotten)
     for broker in _faulty_brokers(item) if outcome.excinfo is not None else ():
         notes = [*broker.seeds_played(), *_misses(broker)]
         if not isinstance(outcome.excinfo[1], pytest.skip.Exception):

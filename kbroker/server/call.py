@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
 from kbroker.security.acls import OPERATIONS_OF, Operation, Resource
-from kbroker.server.recent_uses import GROUP, RecentUses
+from kbroker.server.recent_uses import GROUP, MEMBERS_MAX, NAME_CHARS_MAX, RecentUses
 
 if TYPE_CHECKING:
     from kbroker.replication.append_waiters import Appended
@@ -84,6 +84,7 @@ class Caller(Protocol):
     ip: str
     software: tuple[str, str]
     uses: RecentUses | None
+    members: list[tuple[str, str]] | None
     has_used_acks_0: bool
     has_sent_api_versions_v0: bool
 
@@ -189,6 +190,16 @@ class Call:
         """Remember that the client takes part in a group, or commits its offsets."""
         if group_id:
             self.note_use(GROUP, group_id)
+
+    def note_member(self, group_id: str, member_id: str) -> None:
+        """Remember that a member of a group uses this connection, for DescribeClients and DescribeReaders."""
+        self.note_group(group_id)
+        if self.connection is not None and member_id:
+            # A member id begins with the client id, so only its end is unique.
+            member = group_id[:NAME_CHARS_MAX], member_id[-NAME_CHARS_MAX:]
+            known = self._caller.members or []
+            if member not in known:
+                self._caller.members = [member, *known[: MEMBERS_MAX - 1]]
 
     def allows(self, resource: Resource, name: str | bytes) -> bool:
         """Return whether the client may perform this API's operation on a resource. A denial is counted and audited.

@@ -82,6 +82,7 @@ class Peer:
         "ip",
         "listener",
         "lost",
+        "members",
         "prefix",
         "principal",
         "received_bytes",
@@ -111,6 +112,8 @@ class Peer:
         self.requests = self.received_bytes = 0
         # The recently used topics and groups, or None if there are none.
         self.uses: RecentUses | None = None
+        # The shortened group id and member id of the latest members that have used this connection.
+        self.members: list[tuple[str, str]] | None = None
         self.has_used_acks_0 = False
         self.has_sent_api_versions_v0 = False
         # The cached leading bytes of the last fast-path Produce, if it had a single batch. Reset when the client id

@@ -25,6 +25,8 @@ USES_MAX: Final = 100
 # A longer group id, which can have 32 KiB, is not stored, and the list is reported as incomplete. Topic names always fit.
 NAME_CHARS_MAX: Final = 256
 SESSION_NOTE_SECONDS: Final = 10.0
+# The most group members that are remembered per connection. Nearly all clients have a connection for each member.
+MEMBERS_MAX: Final = 16
 
 # The ways in which a connection can use a topic or group.
 WRITTEN_TOPIC: Final = 0

@@ -381,6 +381,7 @@ class _Test:
     ip = "127.0.0.1"
     software = ("", "")
     uses: RecentUses | None = None
+    members: list[tuple[str, str]] | None = None
     has_used_acks_0: bool = False
     has_sent_api_versions_v0: bool = False
 

@@ -5,10 +5,10 @@ broker process. `Waits` does the polling.
 
 Readiness
 ---------
-A partition is ready if it is assigned in a stable group, and the member's position no longer depends on when a record
-arrives. That is true if the group has a valid offset there, or if the member has fetched the partition since the group's
-latest assignment. A Fetch does not name its group, so a member is recognized by its client id and host. If members of
-several groups share both, each of them must have a connection that has fetched.
+A partition is ready if it is assigned to a connected member of a stable group, whose position no longer depends on when
+a record arrives. That is true if the group has a valid offset there, or if the member has fetched the partition since
+the group's latest assignment. A Fetch does not name its group, so a member is recognized by its client id and host. If
+members of several groups share both, each of them must have a connection that has fetched.
 
 The coordinator and the leader may be different brokers, so they report ages instead of times. The coordinator is asked
 first. A fetch that is younger than the assignment, even though its age was measured later, came after the assignment.
@@ -22,7 +22,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from kbroker.client.admin import EARLIEST, LATEST
-from kbroker.client.group_kinds import SHARE, Description
+from kbroker.client.group_kinds import SHARE, Description, Member
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse, PartitionReading
@@ -30,12 +30,12 @@ from kbroker.server.recent_uses import NAME_CHARS_MAX
 from kbroker.testing.contents import Address, Leaders
 from kbroker.testing.group_client import GroupClient
 from kbroker.testing.text import CLIENT_ID, NO_COORDINATOR_YET, PASSING
+from kbroker.testing.waiting import WAIT_FIRST
 
 # An explanation examines at most this many groups, beginning with those that have members. It shows fewer.
 EXAMINED_MAX, SHOWN_MAX = 200, 10
 SETTLED = ("Stable", "Empty")
 _CHECK_APPLICATION = "Check that the application is running, and that it has this broker's address."
-_WAIT_FIRST = "Call `wait_for_consumer` before producing."
 
 Reader = tuple[str, str, int]  # a client id, a host and a partition
 
@@ -116,11 +116,15 @@ class GroupChecks:
     def _why_not_ready(self, group: str, topic: str, members: int) -> str:
         leaders, found = self._client.leaders(topic), self._find(group)
         if why := _why_unsettled(found.group, members):
-            return why
+            gone = self._disconnected(found, topic)
+            return f"{why} {_not_closed(group, gone)}" if gone else why
         if unassigned := leaders.keys() - {index for _, _, index in found.readers(topic)}:
-            return (
-                f"No member of group {group!r} is assigned {_partitions(unassigned)}. Check its subscription."
-            )
+            return f"No member of group {group!r} is assigned {_partitions(unassigned)}. {_check_subscription(found)}"
+        if gone := self._disconnected(found, topic):
+            # In a share group, a partition can have several members.
+            served = {place for each in found.group.members if each not in gone for place in each.assigned}
+            if any((topic, index) not in served for index in leaders):
+                return _not_closed(group, gone)
         unknown = self._without_offset(found, topic, leaders)
         if not unknown:
             return ""
@@ -143,6 +147,14 @@ class GroupChecks:
                 f"has fetched {_partitions(late)}. Close unused consumers, or give each consumer its own client id."
             )
         return ""
+
+    def _disconnected(self, found: Found, topic: str) -> list[Member]:
+        """Return the members without a connection to the coordinator. An external cluster does not report them."""
+        if not self._is_own or not found.group.members:
+            return []
+        states = self._client.readers(found.at, topic, [found.group.group_id]).groups
+        connected = {member_id for each in states for member_id in each.connected_members}
+        return [each for each in found.group.members if each.member_id[-NAME_CHARS_MAX:] not in connected]
 
     def _on_topic(self, topic: str) -> list[Found]:
         """Return the groups whose members read the topic with Fetch requests."""
@@ -184,10 +196,13 @@ class GroupChecks:
             assigned = before | _groups_in([response])
             for each in groups:
                 # A group that its coordinator does not report has just moved, so no fetch counts for it.
-                state = assigned.get(each.group.group_id, AssignedGroup(age_seconds=-inf, is_connected=True))
-                for reader in each.readers(topic) if state.is_connected or each is groups[0] else ():
+                state = assigned.get(each.group.group_id)
+                is_counted = state is None or state.connected_members or each is groups[0]
+                for reader in each.readers(topic) if is_counted else ():
                     if leaders.get(reader[2]) == at:
-                        found.setdefault(reader, ([], []))[1].append(state.age_seconds)
+                        found.setdefault(reader, ([], []))[1].append(
+                            -inf if state is None else state.age_seconds
+                        )
         return found
 
     def _why_nobody_fetches(self, topic: str, consumers: int) -> str:
@@ -247,7 +262,7 @@ class GroupChecks:
             return ""
         return (
             _why_unsettled(found.group, 1)
-            or f"Group {group!r} does not read the topic. Check its subscription."
+            or f"Group {group!r} does not read the topic. {_check_subscription(found)}"
         )
 
     def commit(self, group: str, topic: str, to: str | list[tuple[int | None, int]], share: bool) -> str:
@@ -276,6 +291,15 @@ class GroupChecks:
         return self._attempt(attempt, needs_topic=True)
 
     # -- Explanations
+
+    def suggest_group(self, group: str | None, topic: str) -> list[str]:
+        """Return a likely cause if `group` is None or does not exist, and other groups read the topic."""
+        if group is not None and self._client.describe(self._client.coordinator(group), group):
+            return []
+        names = [each.group.group_id for each in self._survey(with_empty=False) if each.readers(topic)]
+        wrong = "The group is `None`" if group is None else f"There is no group {group!r}"
+        meant = " or ".join(map(repr, names[:SHOWN_MAX]))
+        return [f"{wrong}, but a group reads {topic!r}. Did you mean {meant}?"] if names else []
 
     def explain(
         self, topic: str, produced: tuple[str, int, int] | None, any_topic: bool
@@ -354,7 +378,7 @@ class GroupChecks:
         elif produced:
             position = self._client.positions(found.at, name).get((topic, produced[1]))
             if position is None or (found.group.kind == SHARE and position.offset > produced[2]):
-                return [f"{who} may have started after the record was written. {_WAIT_FIRST}"]
+                return [f"{who} may have started after the record was written. {WAIT_FIRST}"]
         return []
 
 
@@ -365,7 +389,7 @@ def _reader_of(reading: PartitionReading) -> Reader:
 def _skipped(who: str, article: str, topic: str, lookup: PartitionReading) -> str:
     return (
         f"{who} started after {article} record was written. With auto.offset.reset=latest, it skipped to offset "
-        f"{lookup.offset} in partition {lookup.partition} of {topic!r}. {_WAIT_FIRST}"
+        f"{lookup.offset} in partition {lookup.partition} of {topic!r}. {WAIT_FIRST}"
     )
 
 
@@ -380,6 +404,20 @@ def _why_unsettled(group: Description, members: int) -> str:
             "poll, delays a rebalance until it times out."
         )
     return f"Only {count} of {members} consumers have joined group {name!r}." if count < members else ""
+
+
+def _not_closed(group: str, gone: list[Member]) -> str:
+    return (
+        f"Member {gone[0].member_id!r} (client id {gone[0].client_id!r}) has disconnected without leaving group "
+        f"{group!r}, and stays until its session times out. Close each consumer before its process ends."
+    )
+
+
+def _check_subscription(found: Found) -> str:
+    topics = sorted(found.topics())[:SHOWN_MAX]
+    return (
+        f"The group is assigned {f'the topics {topics}' if topics else 'no topics'}. Check its subscription."
+    )
 
 
 def _groups_in(responses: Iterable[DescribeReadersResponse]) -> dict[str, AssignedGroup]:

@@ -20,6 +20,9 @@ __tracebackhide__ = True
 T = TypeVar("T")
 
 PAUSE_SECONDS = 0.01
+# The advice for a consumer that started too late, in a blocking test and in an async test.
+WAIT_FIRST = "Call `wait_for_consumer` before producing."
+AWAIT_FIRST = "Await `wait_for_consumer_async` before producing."
 
 # In the thread of an awaited wait, a lock that is released when the task is cancelled.
 _cancellation: ContextVar[_thread.LockType] = ContextVar("cancellation")
@@ -74,6 +77,11 @@ def running_library() -> str | None:
         sys.modules["asyncio"].get_running_loop()
         return "asyncio"
     return None
+
+
+def is_awaited() -> bool:
+    """Return whether this thread runs the blocking wait of an async wait."""
+    return _cancellation.get(None) is not None
 
 
 def awaitable(name: str, wait: Callable[[], T]) -> Coroutine[Any, Any, T]:

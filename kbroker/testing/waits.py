@@ -155,7 +155,7 @@ class Waits(ABC):
             )
         if why:
             waited = f"waited {timeout:g} s for a consumer of {topic!r}: {why}"
-            raise self._timed_out("wait_for_consumer", waited, topic)
+            raise self._timed_out("wait_for_consumer", waited, topic, group)
 
     def wait_until_consumed(self, group: str, topic: str, *, timeout: float = GROUP_WAIT_SECONDS) -> None:
         """Wait until a group has committed all records that a topic has now, or a share group has acknowledged them.
@@ -182,22 +182,26 @@ class Waits(ABC):
             why = poll_reason(why_not, timeout, self._pause_seconds_max)
         if why:
             waited = f"waited {timeout:g} s for {topic!r} to be consumed: {why}"
-            raise self._timed_out("wait_until_consumed", waited, topic)
+            raise self._timed_out("wait_until_consumed", waited, topic, group)
 
     wait_for_records_async = _async_form(wait_for_records)
     wait_for_consumer_async = _async_form(wait_for_consumer)
     wait_until_consumed_async = _async_form(wait_until_consumed)
 
-    def _timed_out(self, method: str, waited: str, topic: str) -> TimeoutError:
+    def _timed_out(self, method: str, waited: str, topic: str, group: str | None = None) -> TimeoutError:
         """Return the error for a failed wait, with its likely causes and the groups."""
-        from kbroker.testing.waiting import running_library
+        from kbroker.testing.waiting import AWAIT_FIRST, WAIT_FIRST, is_awaited, running_library
 
         produced = self._produced[1] if self._produced and self._produced[0] == _current_test() else None
         try:
             with self._group_checks() as check:
                 causes, groups = check("explain", topic, produced, method == "wait_for_records")
+                if method != "wait_for_records":
+                    causes = [*check("suggest_group", group, topic), *causes]
         except Exception as error:  # noqa: BLE001 - the wait's own error matters more
             causes, groups = [], [f"The groups could not be listed: {error}"]
+        if running_library() or is_awaited():
+            causes = [cause.replace(WAIT_FIRST, AWAIT_FIRST) for cause in causes]
         if running_library():
             blocked = (
                 "This wait has blocked the test's event loop, so an application on that loop could not run."

@@ -289,6 +289,42 @@ def test_a_committed_offset_counts_only_within_the_log(broker, connect, name):
     broker.wait_for_consumer(name, name, timeout=0)
 
 
+def test_a_member_that_has_disconnected_is_not_ready_and_is_named(broker, connect, name):
+    broker.create_topic(name)
+    broker.commit_offsets(name, name)
+    dead = raw_groups.join(connect(), name, assignment(name))
+    broker.wait_for_consumer(name, name, timeout=0)
+
+    successor = raw_groups.Member(connect(), name).named()  # connected, and with the same client id
+    dead.client.close()
+    asked = DescribeReadersRequest(topic=name, groups=[name])
+    eventually(lambda: not successor.client.ask(asked, 0).groups[0].connected_members, "the close")
+    not_closed = f"Member '{dead.member_id}' (client id"
+    assert not_closed in why(broker.wait_for_consumer, name, name)
+
+    successor.send_join()
+    eventually(lambda: "is rebalancing" in why(broker.wait_for_consumer, name, name), "the rebalance")
+    assert not_closed in why(broker.wait_for_consumer, name, name)
+
+    # End the rebalance, which later timeouts on this broker would report.
+    connect().ask(LeaveGroupRequest(group_id=name, member_id=dead.member_id), 0)
+    successor.joined()
+    successor.leave()
+
+
+def test_a_member_that_has_reconnected_is_ready(broker, connect, name):
+    broker.create_topic(name)
+    broker.commit_offsets(name, name)
+    member = raw_groups.join(connect(), name, assignment(name))
+    member.client.close()
+    asked, raw = DescribeReadersRequest(topic=name, groups=[name]), connect()
+    eventually(lambda: not raw.ask(asked, 0).groups[0].connected_members, "the close")
+
+    raw_groups.beat(raw, name, member)
+
+    broker.wait_for_consumer(name, name, timeout=0)
+
+
 def test_readers_are_described_only_with_permission_for_the_topic_and_the_group(name):
     acls = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
     with (
@@ -367,6 +403,25 @@ def test_an_offset_of_a_deleted_topic_does_not_count_as_consumed(broker, connect
     raw_groups.join(connect(), name, assignment(name))
 
     assert "has the invalid offset 2" in why(broker.wait_until_consumed, name, name)
+
+
+def test_a_record_that_compaction_removes_is_no_longer_waited_for(name, monkeypatch):
+    eager = {"cleanup.policy": "compact", "max.compaction.lag.ms": 1, "segment.ms": 1}
+    with Broker(log_cleaner_backoff_ms=20, log_retention_check_interval_ms=20) as broker:
+        broker.create_topic(name, config=eager)
+        broker.produce(name, "consumed", key="one")
+        broker.commit_offsets(name, name)
+        broker.produce(name, "replaced", key="two")
+        why(broker.wait_until_consumed, name, name)
+
+        def replace():
+            broker.produce(name, "after the wait began", key="two")
+            eventually(lambda: [each.offset for each in broker.records(name)], equals=[0, 2])
+
+        act_between_checks(monkeypatch, [replace])
+        broker.wait_until_consumed(name, name, timeout=LIMIT_S)
+
+        assert 2 == broker.lag(name, name)
 
 
 def test_deleted_records_are_not_waited_for(broker, connect, name):
@@ -517,6 +572,27 @@ def test_waits_work_on_a_cluster_that_does_not_list_groups_or_transactions(
     producer.abort_transaction(LIMIT_S)
 
 
+def test_a_timeout_suggests_the_group_that_reads_the_topic(broker, connect, name):
+    broker.produce(name, "one")
+    broker.commit_offsets(f"{name}-stopped", name, "earliest")
+    raw_groups.join(connect(), name, assignment(name))
+    suggestion = f"Did you mean '{name}'?"
+
+    assert suggestion in why(broker.wait_for_consumer, "typo", name)
+    assert suggestion in why(broker.wait_for_consumer, None, name)
+    assert suggestion in why(broker.wait_until_consumed, "typo", name)
+    assert "Did you mean" not in why(broker.wait_for_consumer, f"{name}-stopped", name)
+    assert "Did you mean" not in why(broker.wait_for_records, name, 2)
+
+
+def test_a_timeout_shows_the_topics_of_a_group_that_reads_another_topic(broker, connect, name):
+    output = broker.create_topic(f"{name}-output")
+    raw_groups.join(connect(), name, assignment(name))
+
+    for wait in (broker.wait_for_consumer, broker.wait_until_consumed):
+        assert f"is assigned the topics ['{name}']. Check its subscription." in why(wait, name, output)
+
+
 @on("broker", "cluster")
 def test_a_timeout_says_that_the_consumer_started_after_the_record(each, name):
     each.produce(name, "early")
@@ -536,8 +612,10 @@ def test_a_timeout_says_that_a_consumer_without_a_group_started_after_the_record
     async def scenario():
         async with aiokafka_service(broker, None, name):
             await broker.wait_for_consumer_async(None, name, timeout=LIMIT_S)
-            with pytest.raises(TimeoutError, match="A consumer without a group started after the record"):
+            cause = "A consumer without a group started after the record.* Await `wait_for_consumer_async`"
+            with pytest.raises(TimeoutError, match=cause):
                 await broker.wait_for_records_async("out", timeout=0)
+            assert "Await `wait_for_consumer_async`" in why(broker.wait_for_records, "out")
 
     asyncio.run(scenario())
 
@@ -582,7 +660,8 @@ def test_waits_run_concurrently_under_anyio_and_end_when_cancelled(each, name):
     )
 
 
-def test_a_forgotten_await_fails_the_test(tmp_path):
-    tests = "def test_it(kafka_broker):\n    kafka_broker.wait_until_consumed_async('billing', 'orders')\n"
+@pytest.mark.parametrize("rest", ["pass", "assert kafka_broker.topics() == ['invoices']"])
+def test_a_forgotten_await_is_reported_whether_or_not_the_test_fails_later(tmp_path, rest):
+    tests = f"def test_it(kafka_broker):\n    kafka_broker.wait_until_consumed_async('billing', 'orders')\n    {rest}\n"
 
     assert "`wait_until_consumed_async` was called without `await`" in run(tmp_path, tests, status=1)

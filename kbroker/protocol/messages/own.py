@@ -668,7 +668,8 @@ class AssignedGroup(Struct):
     group_id: str = string()
     # The time since a member last got an assignment, or minus infinity if a member has yet to get one.
     age_seconds: float = float64()
-    is_connected: bool = boolean()  # whether a client of the group has an open connection to the coordinator
+    # The last 256 characters of each member id that was used on an open connection to the coordinator.
+    connected_members: list[str] = array(STRING)
 
 
 class PartitionReading(Struct):

@@ -69,7 +69,7 @@ def handle_join_group(services: Services, call: Call, request: JoinGroupRequest)
     # As in Kafka, the session timeout is validated before the member is looked up.
     if not shortest <= request.session_timeout_ms <= longest:
         return _join_response(JoinResult(ErrorCode.INVALID_SESSION_TIMEOUT, request.member_id), version)
-    call.note_group(request.group_id)
+    call.note_member(request.group_id, request.member_id)
     to = PendingResponse(_join_response, version)
     rebalance_timeout_ms = (
         request.rebalance_timeout_ms if version >= REBALANCE_TIMEOUT_FROM else request.session_timeout_ms
@@ -123,6 +123,7 @@ def handle_sync_group(services: Services, call: Call, request: SyncGroupRequest)
         return SyncGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
     if version >= PROTOCOL_REQUIRED_FROM and (request.protocol_type is None or request.protocol_name is None):
         return SyncGroupResponse(error_code=ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+    call.note_member(request.group_id, request.member_id)
     to = PendingResponse(partial(_sync_response, services, request.group_id), version)
     sync = Sync(
         to=to,
@@ -156,7 +157,7 @@ def handle_heartbeat(services: Services, call: Call, request: HeartbeatRequest) 
     """
     if not request.group_id:
         return HeartbeatResponse(error_code=ErrorCode.INVALID_GROUP_ID)
-    call.note_group(request.group_id)
+    call.note_member(request.group_id, request.member_id)
     to = PendingResponse(_heartbeat_response, call.version)
     services.groups.handle(
         request.group_id, Heartbeat(to, request.generation_id, request.member_id, request.group_instance_id)

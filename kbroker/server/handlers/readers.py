@@ -18,7 +18,7 @@ from kbroker.security.acls import Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.fetch import waiting_fetches
 from kbroker.server.readers import Reading
-from kbroker.server.recent_uses import GROUP
+from kbroker.server.recent_uses import NAME_CHARS_MAX
 from kbroker.server.services import Services
 
 
@@ -57,32 +57,32 @@ def handle_describe_readers(
     ]
     return DescribeReadersResponse(
         groups=[
-            AssignedGroup(group_id=name, age_seconds=now - at, is_connected=is_connected)
-            for name, at, is_connected in groups
+            AssignedGroup(group_id=name, age_seconds=now - at, connected_members=connected)
+            for name, at, connected in groups
         ],
         fetches=[_described(each, now) for each in fetches],
         lookups=[_described(each, now) for each in lookups],
     )
 
 
-def _groups(services: Services, call: Call, names: list[str]) -> Work[list[tuple[str, float, bool]]]:
-    """Return each group's id, the time of its latest assignment, and whether a client of the group is connected."""
-    connected: set[str] = set()
+def _groups(services: Services, call: Call, names: list[str]) -> Work[list[tuple[str, float, list[str]]]]:
+    """Return each group's id, the time of its latest assignment, and its connected members."""
+    connected: dict[str, list[str]] = {}
     for connection in list(services.connections) if names else ():
-        if connection.open and (uses := connection.context.uses) is not None:
-            connected.update(name for kind, name in uses.listed()[0] if kind == GROUP)
+        if connection.open:
+            for name, member_id in connection.context.members or ():
+                connected.setdefault(name, []).append(member_id)
         yield 1
     found = []
-    for name in names:
+    for name in dict.fromkeys(names):
         with suppress(KafkaError):  # another broker is the group's coordinator
             if call.holds(Operation.DESCRIBE, Resource.GROUP, name) and (
                 group := services.groups.group(name)
             ):
                 # A classic group is stable once its leader has synced, but other members may not have their assignments.
                 is_pending = isinstance(group, ClassicGroup) and not group.is_synced
-                found.append(
-                    (name, inf if is_pending else services.readers.assigned_at(name), name in connected)
-                )
+                at = inf if is_pending else services.readers.assigned_at(name)
+                found.append((name, at, connected.get(name[:NAME_CHARS_MAX], [])))
         yield 1
     return found
 

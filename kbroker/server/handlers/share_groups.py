@@ -48,7 +48,7 @@ def handle_share_group_heartbeat(
         beat = _heartbeat_of(call, request)
     except KafkaError as error:
         return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
-    call.note_group(request.group_id)
+    call.note_member(request.group_id, request.member_id)
     if beat.epoch == JOIN_EPOCH or beat.topics or not services.gate.is_in_use(features.SHARE_GROUPS):
         return _subscribe(services, call, request, beat)
     to = PendingResponse(_heartbeat_response, call.version)
