@@ -154,8 +154,8 @@ def coordinator_entry(backup, topic, number, *batches):
     return backup.entry(*pieces, topic_id=backup.create(topic, number))
 
 
-def transaction(producer_id, status, *partitions):
-    named = frozenset(TopicPartition("t", each) for each in partitions)
+def transaction(producer_id, status, *partitions, topic="t"):
+    named = frozenset(TopicPartition(topic, each) for each in partitions)
     return state_key(f"id-{producer_id}"), state_value(Transaction(producer_id, 0, 1000, status, named, 0, 0))
 
 
@@ -192,6 +192,26 @@ def test_a_transaction_is_visible_in_all_partitions_or_in_none(broker, backup, r
     assert [[1, 5, 8], [0]] == [offsets(broker, each, isolation="read_committed") for each in range(2)]
     assert {("t", 0): 4} == broker.committed_offsets("g")
     assert ("get", states.extents[1].name) not in backup.bucket.requests
+
+
+@pytest.mark.parametrize(
+    ("status", "topic", "expected"),
+    [
+        (Status.PREPARE_COMMIT, "t", [[0], []]),
+        (Status.PREPARE_COMMIT, "copy", [[], []]),
+        (Status.PREPARE_ABORT, "t", [[], []]),
+        (Status.COMPLETE_COMMIT, "t", [[], []]),
+    ],
+)
+def test_an_open_transaction_is_committed_only_in_the_partitions_of_a_prepared_commit(
+    broker, backup, restore, status, topic, expected
+):
+    states = coordinator_entry(backup, TRANSACTIONS_TOPIC, 9, transaction(4, status, 0, topic=topic))
+    backup.point(*(backup.entry(in_transaction(0, 4), partition=at) for at in range(2)), states)
+
+    restore("--as", "copy")
+
+    assert expected == [offsets(broker, at, "copy", isolation="read_committed") for at in range(2)]
 
 
 def test_only_the_newest_state_of_a_producer_decides_its_open_transaction(broker, backup, restore):
@@ -467,6 +487,23 @@ def test_a_topic_keeps_the_retention_that_it_had_from_its_brokers(broker, backup
     assert ([0], NEVER_DELETED) == (offsets(broker), overrides(broker))
 
 
+def test_a_topics_own_retention_is_not_replaced_by_a_default_of_its_brokers(broker, backup, restore):
+    backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.ms": "5"}))
+    backup.point(backup.entry(batch_at(0)))
+
+    restore()
+
+    assert NEVER_DELETED == overrides(broker)
+
+
+def test_a_requested_replication_factor_is_not_reduced(broker, backup, restore):
+    backup.point(backup.entry(batch_at(0)))
+
+    restore("--replication-factor", 2, code=1)
+
+    assert [] == broker.topics()
+
+
 def test_old_records_are_warned_of_and_stay_while_retention_is_suspended(cli, broker, backup, restore):
     backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs={"retention.ms": "5"})))
     assert "older than retention.ms=5" in restore("--as", "short").err
@@ -666,6 +703,65 @@ def test_an_earlier_restore_with_fewer_records_is_not_taken_for_this_one(broker,
     backup.point(*(replace(each, topic_id=id) for each in entries))
 
     assert "has been written to" in restore("--point", "2", code=1).err
+
+
+@pytest.mark.parametrize(
+    ("value", "timestamp", "code"), [(b"0", 1, 0), (b"9", 1, 1), (b"0", 2, 1)], ids=["same", "value", "time"]
+)
+def test_a_topic_of_the_same_length_counts_as_restored_only_with_the_same_last_batch(
+    broker, backup, restore, client, value, timestamp, code
+):
+    backup.point(backup.entry(batch_at(0)))
+    broker.create_topic("t", 2)
+    batch = build_batch([record(value, key=b"0", timestamp=timestamp)])
+    assert [0] == error_codes(client.ask(produce_request("t", batch), 9))
+
+    assert bool(code) == ("has been written to" in restore(code=code).err)
+
+
+def test_an_unfinished_restore_is_not_resumed_from_another_backup_or_for_an_earlier_time(
+    broker, backup, restore
+):
+    entry = backup.entry(batch_at(0))
+    backup.point(entry)
+    broker.create_topic("other", 2, config={RESTORE_SOURCE: f"1/{'f' * 16}/{uuid_text(TOPIC_ID)}"})
+    refuse_reads_of(backup, entry.extents[0].name)
+    restore(code=1)
+    refuse_reads_of(backup, None)
+
+    for options in ["--as", "other"], ["--at", "2027-01-15T07:59:59Z"]:
+        assert "unfinished restore from a different restore point" in restore(*options, code=1).err
+    restore("--at", "2027-01-15T08:00:00Z")
+
+
+def test_a_point_and_an_id_must_name_the_same_topic(broker, backup, restore):
+    backup.point(backup.entry(batch_at(0)))
+    backup.point(backup.entry(batch_at(0, 2), topic_id=backup.create("t", 2)))
+
+    assert "does not contain this topic" in restore("--id", uuid_text(TOPIC_ID), "--point", 2, code=1).err
+    assert [] == broker.topics()
+
+
+def test_leader_epochs_go_on_above_those_of_the_topic_whose_name_is_taken(broker, backup, restore):
+    backup.scene.apply(c.RaiseEpochs([c.EpochFloor(backup.create("other", 2), 0, 5000)]))
+    backup.point(backup.entry(batch_at(0)))
+
+    restore("--as", "other")
+
+    assert 6000 == broker.call(lambda node: node.cluster.state.topics["other"].partitions[0].leader_epoch)
+
+
+def test_an_extent_is_not_added_to_a_request_that_was_sent(broker, backup, restore, monkeypatch):
+    async def send_at_once(self, *arguments, send_soon=copying.Copying._send_soon):
+        await send_soon(self, *arguments)
+        await self._until_oldest_ends()
+
+    backup.point(backup.entry(*map(batch_at, range(3))))
+    monkeypatch.setattr(copying.Copying, "_send_soon", send_at_once)
+
+    restore()
+
+    assert [0, 1, 2] == offsets(broker)
 
 
 def test_all_partitions_are_restored_beyond_the_limit_of_requests_and_after_a_wait_for_disk_space(

@@ -16,15 +16,17 @@ from kbroker.client.resending import receipts, run
 from kbroker.client.transactional_producer import TransactionalProducer
 from kbroker.protocol import dead_letter_headers as names
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
+from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, set_acls
 from tests.support.console import commit
 from tests.support.failed_jobs import FailedJobs
 from tests.support.failing_requests import How, each_failure
-from tests.support.mirrors import transactional
+from tests.support.mirrors import begin, start_share_group, transactional
 from tests.support.odd_batches import store_with_binary_header_name, stored_bytes
 from tests.support.peers import free_ports
-from tests.support.raw_share import configure
+from tests.support.raw_client import error_codes, produce_request
+from tests.support.raw_share import TAKES_LETTERS, configure, letters_to
 from tests.support.waiting import LIMIT_S
 
 _numbers = itertools.count(1)
@@ -411,6 +413,58 @@ def test_a_failed_run_aborts_its_transaction_and_its_jobs_can_fail_and_be_sent_a
     assert {"original": 1, "sent-before": 1} == resend(queue, "--execute")
 
 
+@pytest.mark.parametrize("second_partition", [0, 1])
+def test_of_two_equal_jobs_the_one_that_an_interrupted_run_has_not_written_is_sent(
+    queue_of, cli, resend, monkeypatch, second_partition
+):
+    async def write_only_the_first(self, place, jobs, append=run.Run._append_jobs):
+        if place[1]:
+            return {}
+        await append(self, place, jobs[:1])
+        raise Disconnected("the broker has left")
+
+    queue = queue_of(partitions=2)
+    queue.fail(b"a")
+    queue.fail(b"a", partition=second_partition)
+    with monkeypatch.context() as failing:
+        failing.setattr(run.Run, "_append_jobs", write_only_the_first)
+        cli("group", "resend", queue.name, "--execute", code=1)
+
+    assert {"original": 1, "sent-before": 1} == resend(queue, "--execute")
+    written = {at: len(records) for at, records in queue.contents("read_uncommitted").items()}
+    assert ({0: 2, 1: 2} if second_partition else {0: 4}) == written
+
+
+@pytest.mark.parametrize("epoch", [0, 9])
+def test_the_records_of_other_producers_are_not_taken_for_those_of_an_interrupted_run(
+    queue, cli, resend, monkeypatch, epoch
+):
+    async def write_after_another_producer(self, place, jobs, append=run.Run._append_jobs):
+        batch = build_batch([record(b"b")], producer_id=1 << 40, producer_epoch=epoch, base_sequence=0)
+        assert [0] == error_codes(queue.producer.ask(produce_request(queue.name, batch), 9))
+        await append(self, place, jobs[:1])
+        raise Disconnected("the broker has left")
+
+    queue.fail(b"a", b"b")
+    with monkeypatch.context() as failing:
+        failing.setattr(run.Run, "_append_jobs", write_after_another_producer)
+        cli("group", "resend", queue.name, "--execute", code=1)
+
+    assert {"original": 1, "sent-before": 1} == resend(queue, "--execute")
+    assert [b"a", b"b", b"b", b"a", b"b"] == queue.values("read_uncommitted")
+
+
+def test_an_aborted_job_is_in_doubt_if_its_partition_is_gone(queue_of, resend, fail_run):
+    queue = queue_of(partitions=2)
+    queue.fail(b"a", partition=1)
+    fail_run(queue, 5)
+    queue.recreate()
+    queue.send(b"new")
+    queue.member.take()
+
+    assert {"in-doubt": 1} == resend(queue, "--execute", code=1)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("how", [How.REJECTED, How.UNANSWERED])
 def test_no_failed_request_makes_a_run_repeat_the_jobs_of_an_interrupted_one(
@@ -471,8 +525,9 @@ def test_a_job_that_a_run_has_found_unsent_does_not_come_into_doubt_later(queue,
     assert {"copy": 1, "sent-before": 1} == resend(queue, "--execute")
 
 
-def test_a_job_of_a_compacted_topic_replaces_a_newer_value_only_by_force(queue, cli, resend):
-    cli("topic", "alter", queue.name, "--config", "cleanup.policy=compact", "--yes")
+@pytest.mark.parametrize("policy", ["compact", "compact,delete"])
+def test_a_job_of_a_compacted_topic_replaces_a_newer_value_only_by_force(queue, cli, resend, policy):
+    cli("topic", "alter", queue.name, "--config", f"cleanup.policy={policy}", "--yes")
     queue.fail(b"old", key=b"k")
     queue.send(b"new", key=b"k")
 
@@ -542,6 +597,45 @@ def test_receipts_are_deleted_once_they_are_old_and_their_letters_are_gone(
     assert {"sent-before": 1} == resend(queue, "--execute") == resend(queue, "--execute")
     [key] = tombstones()
     assert b'"offset":0,' in key
+
+
+def test_an_old_receipt_is_kept_if_its_letter_is_not_selected_or_in_an_earlier_dead_letter_topic(
+    broker, queue, resend, monkeypatch
+):
+    queue.fail(b"a", b"b")
+    resend(queue, "--execute")
+    monkeypatch.setattr(receipts, "KEPT_MS", -1000)
+    resend(queue, "--record", f"{queue.name}:0:1", "--execute")
+    first, queue.letters = queue.letters, broker.create_topic(f"{queue.letters}.2", config=TAKES_LETTERS)
+    configure(queue.at, queue.name, **letters_to(queue.letters))
+    queue.forge(2, b"a")
+    assert {"original": 1} == resend(queue, "--execute")
+
+    configure(queue.at, queue.name, **letters_to(first))
+
+    assert {"sent-before": 2} == resend(queue, "--execute")
+
+
+def test_an_aborted_deletion_of_a_receipt_does_not_let_its_job_be_sent_again(broker, queue, resend):
+    queue.fail(b"a")
+    resend(queue, "--execute")
+    [receipt] = broker.records(topic := receipts.topic_of(queue.name))
+    begin(producer := transactional(broker, topic), (topic, None, receipt.key))
+    producer.abort_transaction(LIMIT_S)
+
+    assert {"sent-before": 1} == resend(queue, "--execute")
+
+
+def test_jobs_at_the_same_offset_of_two_topics_are_not_confused(broker, queue, resend, topic):
+    queue.fail(b"a")
+    broker.produce(topic, "b", partition=0)
+    queue.member.leave()
+    start_share_group(broker, queue.name, 1, topic)
+    queue.forge(0, b"b", topic=topic)
+
+    resend(queue, "--originals-only", "--execute")
+
+    assert ([b"a"] * 2, [b"b"] * 2) == (queue.values(), [each.value for each in broker.records(topic)])
 
 
 def test_no_job_is_sent_while_a_receipt_is_unreadable(queue, cli, resend, monkeypatch):

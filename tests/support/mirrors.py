@@ -108,10 +108,10 @@ def join(member):
     eventually(lambda: (member.poll(0.05), member.assignment())[1])
 
 
-def start_share_group(broker, group, offset):
+def start_share_group(broker, group, offset, topic="t"):
     async def start():
         async with Cluster([Address(*address_of(broker.bootstrap_servers))]) as cluster:
-            await share_offsets.set_start_offsets(cluster, group, {("t", 0): offset})
+            await share_offsets.set_start_offsets(cluster, group, {(topic, 0): offset})
 
     asyncio.run(start())
 
