@@ -21,7 +21,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.topics import CreateTopicsRequest
 from kbroker.provisioning import applying, provisioner, subjects
 from kbroker.testing import Broker, Cluster, SchemaRegistry
-from tests.support.acls import AUTHORIZER, PASSWORD
+from tests.support.acls import AUTHORIZER, PASSWORD, allow
 from tests.support.failed_jobs import FailedJobs
 from tests.support.failing_requests import How, each_failure
 from tests.support.peers import free_ports
@@ -483,7 +483,8 @@ def test_a_topic_that_is_created_anew_while_the_question_is_open_stays(applied, 
 def test_records_that_arrive_during_the_question_are_deleted_only_if_some_were_announced(
     applied, broker, shop, monkeypatch, announced
 ):
-    applied("topics: [{name: shop.old}]")
+    applied("topics: [{name: shop.filled}, {name: shop.old}]")
+    broker.produce(f"{shop}filled", "a")
     if announced:
         broker.produce(f"{shop}old", "a")
     monkeypatch.setattr(Session, "will_ask", True)
@@ -495,7 +496,8 @@ def test_records_that_arrive_during_the_question_are_deleted_only_if_some_were_a
 
 
 def test_an_empty_topic_that_gets_records_during_the_other_changes_stays(applied, broker, shop, monkeypatch):
-    applied("topics: [{name: shop.old}]")
+    applied("topics: [{name: shop.filled}, {name: shop.old}]")
+    broker.produce(f"{shop}filled", "a")
     apply = applying.apply
 
     async def producing(*arguments):
@@ -527,6 +529,32 @@ def test_a_topic_that_is_created_during_the_other_changes_is_not_deleted(
 
     assert f"another change is needed to match the file: delete topic shop.{name}" in done.err
     assert {f"{shop}new", f"{shop}{name}"} == {each for each in broker.topics() if each.startswith(shop)}
+
+
+@pytest.mark.parametrize("meanwhile", ["becomes the last", "gets a neighbor"])
+def test_no_acl_is_deleted_with_other_effects_than_the_plan_showed(
+    applied, cli, shop, monkeypatch, meanwhile
+):
+    def listed():
+        return {row[0] for row in cli("acl", "list").rows if f"{shop}a" in row}
+
+    async def changing(cluster, step, *rest, apply=applying.apply):
+        if not step.deletes and meanwhile == "becomes the last":
+            await provisioner.acls.delete(cluster, [others])
+        elif not step.deletes:
+            await provisioner.acls.create(cluster, [old._replace(principal=f"User:{shop}late")])
+        return await apply(cluster, step, *rest)
+
+    old, others = (allow("READ", "TOPIC", f"{shop}a", user=user) for user in (f"{shop}old", "other"))
+    for user in f"{shop}old", "other":
+        cli("acl", "allow", user, "read", "--topic", f"{shop}a")
+    monkeypatch.setattr(applying, "apply", changing)
+    file = "prefixes: [shop.]\nprincipals: ['User:shop.*']\ntopics: [{name: shop.a}]\nacls: []"
+
+    assert "another change is needed" in applied(file, "--prune", code=1).err
+    assert (
+        {old.principal} if meanwhile == "becomes the last" else {"User:other", f"User:{shop}late"}
+    ) == listed()
 
 
 @pytest.mark.parametrize("is_error", [False, True], ids=["silent leader", "error"])

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from kbroker.cli import common, questions
+from kbroker.client import admin, deletions
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.testing import Broker
 from tests.support.console import commit
@@ -104,6 +105,7 @@ def test_a_topic_that_is_recreated_during_the_question_is_kept(cli, broker, topi
 
 def test_deleting_records_names_only_the_groups_that_have_not_read_them(cli, read, prompts):
     read("trimmed", trimmed_behind=2, trimmed_ahead=3)
+    read("trimmed-not", trimmed_behind=5, trimmed_ahead=0)
 
     done = cli("topic", "delete-records", "trimmed", "--before", 3)
 
@@ -120,6 +122,49 @@ def test_deleting_records_of_a_compacted_topic_fails_without_a_question(cli, bro
     assert [] == prompts
     for done in refused, previewed:
         assert "Add delete to its cleanup.policy" in done.err
+
+
+def test_records_of_a_compacted_topic_that_also_deletes_can_be_deleted(cli, broker, prompts):
+    topic = broker.create_topic("also-compacted", config={"cleanup.policy": "compact,delete"})
+    broker.produce(topic, b"v", key=b"k")
+
+    cli("topic", "delete-records", topic, "--before", "end")
+
+    assert [] == broker.records(topic)
+
+
+def test_a_topic_with_one_partition_that_cannot_be_counted_is_not_taken_for_empty(
+    cli, broker, prompts, monkeypatch
+):
+    async def without_one(*arguments, known_ranges=admin.known_ranges):
+        return {at: some for at, some in (await known_ranges(*arguments)).items() if at != ("uncounted", 1)}
+
+    for topic in "counted", "uncounted":
+        broker.produce(broker.create_topic(topic, 2), "a", partition=1)
+    monkeypatch.setattr(admin, "known_ranges", without_one)
+
+    assert [
+        "warning: topic counted: about 1 record will be deleted with it",
+        "warning: topic uncounted: an unknown number of records will be deleted with it",
+    ] == cli("topic", "delete", "counted", "uncounted").err.splitlines()[:-1]
+
+
+@pytest.mark.parametrize("missing", ["a group", "a broker"])
+def test_a_deletion_says_if_only_some_groups_could_be_checked(cli, read, prompts, monkeypatch, missing):
+    async def incomplete(cluster, listed, *, seconds, lags_of=deletions.lags_of):
+        lags = await lags_of(cluster, listed, seconds=seconds)
+        if missing == "a group":
+            del lags.found["partly_b"]
+        else:
+            cluster.silent[99] = "it does not respond"
+        return lags
+
+    read("partly", partly_a=1, partly_b=1)
+    monkeypatch.setattr(deletions, "lags_of", incomplete)
+
+    said = cli("topic", "delete", "partly").err
+
+    assert ("partly_a" in said, "some groups could not be checked" in said) == (True, True)
 
 
 def test_only_groups_without_members_are_part_of_the_question(cli, broker, read, prompts):

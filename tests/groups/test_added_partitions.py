@@ -45,6 +45,10 @@ def reload(house):
     house.groups.shards.serving("g").state_log.read_anew()
 
 
+def refuse(*_):
+    raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
+
+
 def pass_seconds(house, seconds):
     house.clock.advance(int(seconds * 1000))
     house.settle()
@@ -102,12 +106,14 @@ def test_an_offset_in_a_new_partition_is_not_replaced(house, settle):
 
 
 def test_a_member_that_asks_before_the_offset_is_committed_gets_0(house):
+    house.create("u", 3)
     reader(house)
 
     grow(house, settle=False)
 
     assert {OLD: 5} == house.committed("g")
-    assert {NEW: 0} == {at: each.offset for at, each in house.groups.fetch("g", [QUIET, NEW]).offsets.items()}
+    found = house.groups.fetch("g", [QUIET, NEW, ("u", 2)]).offsets
+    assert {NEW: 0} == {at: each.offset for at, each in found.items()}
 
 
 def test_a_deleted_offset_stays_deleted(house):
@@ -166,9 +172,6 @@ def test_a_shard_that_is_loaded_much_later_does_not_rewind_a_later_group(house):
     ids=["briefly", "for long"],
 )
 def test_a_failed_write_is_retried_for_two_minutes(house, monkeypatch, caplog, seconds, expected):
-    def refuse(*_):
-        raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
-
     reader(house, stops=True)
     with monkeypatch.context() as failing:
         failing.setattr(Partition, "append_own", refuse)
@@ -181,6 +184,39 @@ def test_a_failed_write_is_retried_for_two_minutes(house, monkeypatch, caplog, s
 
     assert expected == house.committed("g")
     assert (NEW not in expected) == ("groups may skip records in added partitions" in caplog.text)
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "expected"),
+    [
+        ("nothing", {OLD: 5, NEW: 3, ("t", 3): 0}),
+        ("offsets deleted", {}),
+        ("group deleted", {}),
+        ("topic recreated", {OLD: 1}),
+    ],
+)
+def test_a_retry_fills_the_remaining_gaps_of_a_group_that_still_reads_the_topic(
+    house, monkeypatch, meanwhile, expected
+):
+    for group in "other", "g":
+        reader(house, group, stops=True)
+    house.commit("g", {NEW: 3})
+    with monkeypatch.context() as failing:
+        failing.setattr(Partition, "append_own", refuse)
+        grow(house, 2)
+
+    if meanwhile == "offsets deleted":
+        house.forget("g", OLD, NEW)
+    elif meanwhile == "group deleted":
+        house.delete("g")
+    elif meanwhile == "topic recreated":
+        house.delete_topic("t")
+        house.create("t", 4)
+        house.settle()
+        house.commit("g", {OLD: 1})
+    pass_seconds(house, 2)
+
+    assert expected == house.committed("g") == house.again().committed("g")
 
 
 def test_a_topic_that_is_deleted_at_once_leaves_no_offsets(house):

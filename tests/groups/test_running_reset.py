@@ -1,5 +1,6 @@
 """ResetRunningGroup over a real log, with members that follow each protocol one request at a time."""
 
+from itertools import count
 from uuid import UUID
 
 import pytest
@@ -8,7 +9,18 @@ from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import KafkaError
-from kbroker.groups.events import Commit, Fetcher, Heartbeat, Join, Leave, LeavingMember, Protocol, Sync
+from kbroker.groups.events import (
+    Commit,
+    CommitResult,
+    Fetcher,
+    Heartbeat,
+    Join,
+    Leave,
+    LeavingMember,
+    Protocol,
+    Sync,
+)
+from kbroker.groups.group_offsets import GroupOffsets
 from kbroker.groups.running_reset.reset import REMEMBERED_SECONDS
 from kbroker.protocol.messages import consumer_protocol as m
 from kbroker.protocol.messages import own
@@ -19,11 +31,17 @@ from kbroker.server.handlers.running_reset import handle_reset_running_group
 from tests.support import compacting
 from tests.support.consumer_groups import Consumer, consumer_house
 from tests.support.groups import beat as share_beat
+from tests.support.groups import subscription
 from tests.support.streams_groups import Streamer, streams_house
 
 ALL = [0, 1, 2, 3]
 OLD, NEW = 5, 8
 LONG_MS = 300_000
+
+
+def assignment_of(**partitions):
+    topics = [m.TopicPartition(topic=topic, partitions=some) for topic, some in partitions.items()]
+    return m.write(m.ConsumerProtocolAssignment(assigned_partitions=topics), 1)
 
 
 class Reader:
@@ -82,8 +100,7 @@ class Eager(Reader):
         )
 
     def assignment(self, partitions):
-        topics = [m.TopicPartition(topic="t", partitions=partitions)]
-        return m.write(m.ConsumerProtocolAssignment(assigned_partitions=topics), 1)
+        return assignment_of(t=partitions)
 
     def synced(self, answer):
         if answer.error:
@@ -204,15 +221,20 @@ class Stage:
 
 
 def ask(house, action, offsets, *, reset_id=1, previewed=OLD, never_written=(), settle=True):
+    """Send a request. A partition is a topic and an index, or only an index in "t"."""
+
+    def named(at):
+        return dict(zip(("topic", "partition"), ("t", at) if isinstance(at, int) else at, strict=True))
+
     request = own.ResetRunningGroupRequest(
         group_id="g",
         action=action,
         reset_id=UUID(int=reset_id).bytes,
         offsets=[
-            own.ResetOffset(topic="t", partition=at, offset=offset, previewed_offset=previewed)
+            own.ResetOffset(**named(at), offset=offset, previewed_offset=previewed)
             for at, offset in offsets.items()
         ],
-        never_written=[own.ResetPlace(topic="t", partition=at) for at in never_written],
+        never_written=[own.ResetPlace(**named(at)) for at in never_written],
     )
     response = run_now(handle_reset_running_group(house.services, house.call(0), request))
     if settle:
@@ -422,6 +444,68 @@ def test_during_a_rebalance_all_subscribed_partitions_count_as_assigned():
     assert [1, 2] == [each.partition for each in ask(house, ResetAction.VALIDATE, {0: NEW}).uncommitted]
 
 
+def uncommitted_in(house, **fields):
+    response = ask(house, ResetAction.VALIDATE, {0: NEW}, **fields)
+    return response.state, [(each.topic, each.partition) for each in response.uncommitted]
+
+
+def test_partitions_that_no_member_holds_count_only_during_a_rebalance():
+    house = consumer_house(3)
+    house.create("u", 1)
+    house.commit("g", {("t", 1): OLD})
+    house.stable("g", "t", assignment=assignment_of(t=[-1, 0, 1, 3], missing=[0]))
+    assert (ResetState.READY, []) == uncommitted_in(house)
+
+    house.join("g", topics=["missing", "u"])
+
+    assert (ResetState.UNCOMMITTED, [("t", 2), ("u", 0)]) == uncommitted_in(house, never_written=[0, 2])
+
+
+@pytest.mark.parametrize(
+    ("offset", "fields", "settle", "counts"),
+    [
+        (0, {}, True, True),
+        (-1, {}, True, False),
+        (OLD, {"topic_id": b"\1" * 16}, True, False),
+        (OLD, {}, False, False),
+    ],
+    ids=["zero", "negative", "of a deleted topic", "being written"],
+)
+def test_only_a_stored_offset_of_the_current_topic_counts_as_committed(offset, fields, settle, counts):
+    house = consumer_house(2)
+    joined = house.stable("g", "t", assignment=assignment_of(t=[0, 1]))
+    sender = {"generation": joined.generation, "member": joined.member_id}
+    house.commit("g", {("t", 1): house.offset(offset, **fields)}, settle=settle, **sender)
+
+    assert ([] if counts else [("t", 1)]) == uncommitted_in(house)[1]
+
+
+@pytest.mark.parametrize("settle", [True, False], ids=["committed", "being written"])
+@pytest.mark.parametrize("at", [0, 1])
+def test_one_passed_partition_prevents_the_whole_reset(at, settle):
+    house = consumer_house(2)
+    house.commit("g", {("t", 0): OLD, ("t", 1): OLD})
+    house.commit("g", {("t", at): NEW + 1}, settle=settle)
+
+    assert ResetState.PASSED == ask(house, ResetAction.START, {0: NEW, 1: NEW}).state
+    assert {("t", at): NEW + 1, ("t", 1 - at): OLD} == house.committed("g")
+
+
+@pytest.mark.parametrize(
+    ("other", "words"),
+    [
+        ((Protocol("range", subscription("t")), Protocol("stream", b"")), "Kafka Streams"),
+        ((Protocol("range", b"?"),), "cannot be decoded"),
+    ],
+)
+def test_one_unsupported_member_prevents_the_reset(other, words):
+    house = consumer_house()
+    house.stable("g", "t", assignment=assignment_of(t=[0]))
+    house.join("g", protocols=other)
+
+    assert words in ask(house, ResetAction.START, {0: NEW}).reason
+
+
 def test_a_reset_is_known_only_by_its_own_id_and_for_a_limited_time():
     stage = Stage(KINDS["consumer"])
     stage.start()
@@ -503,6 +587,20 @@ def test_a_holder_that_does_not_respond_is_removed_after_30_seconds(kinds, stati
     )
 
 
+@each_kind
+@pytest.mark.parametrize("slow", [0, 1])
+def test_no_offset_is_written_until_every_holder_has_given_up_its_partitions(kinds, slow):
+    stage = Stage(kinds)
+    waiting = stage.members.pop(slow)
+    ask(stage.house, ResetAction.START, dict.fromkeys(ALL, NEW))
+
+    stage.run(10)
+    assert BEFORE == stage.offsets()
+
+    stage.members.append(waiting)
+    assert (ResetState.WRITTEN, dict.fromkeys(ALL, NEW)) == (stage.finish().state, stage.positions())
+
+
 def test_a_rebalance_that_is_already_waiting_for_a_member_ends_after_30_seconds():
     stage = Stage(KINDS["eager"])
     stage.members = [stage.members[0], Eager(stage, "c")]
@@ -553,6 +651,20 @@ def test_a_topic_that_is_deleted_and_created_again_cancels_the_reset(kinds):
     status = stage.status()
     assert (ResetState.CANCELLED, "the topic t was deleted") == (status.state, status.reason)
     assert (ALL, {}) == (sorted(stage.positions()), stage.offsets())
+
+
+@each_protocol
+@pytest.mark.parametrize(("deleted", "state"), [("u", "cancelled"), ("other", "written")])
+def test_only_the_deletion_of_one_of_its_own_topics_cancels_a_reset(kinds, deleted, state):
+    stage = Stage(kinds)
+    for topic in "u", "other":
+        stage.house.create(topic, 1)
+    ask(stage.house, ResetAction.START, {0: NEW, ("u", 0): NEW})
+
+    stage.house.delete_topic(deleted)
+    stage.run(40)
+
+    assert (state, BEFORE if deleted == "u" else AFTER) == (stage.status().state, stage.positions())
 
 
 @each_protocol
@@ -620,6 +732,39 @@ def test_after_a_failed_write_every_partition_is_handed_out(kinds, committed, st
     stage.run(40)
 
     assert (state, ALL, OLD) == (stage.status().state, sorted(stage.positions()), stage.positions()[0])
+
+
+@pytest.mark.parametrize("failing", [0, 1])
+def test_a_reset_is_unconfirmed_if_one_of_its_writes_fails(failing, monkeypatch):
+    house, numbers = consumer_house(1500), count()
+    house.commit("g", {("t", 0): OLD})
+    commit = GroupOffsets.commit
+
+    def refuse_one(offsets, event, check):
+        if next(numbers) == failing:
+            return event.to(CommitResult(E.NOT_COORDINATOR))
+        return commit(offsets, event, check)
+
+    monkeypatch.setattr(GroupOffsets, "commit", refuse_one)
+    ask(house, ResetAction.START, dict.fromkeys(range(1500), NEW))
+
+    assert ResetState.UNCONFIRMED == ask(house, ResetAction.STATUS, {}).state
+
+
+def test_a_reset_whose_write_is_slow_is_not_reported_as_cancelled(monkeypatch):
+    house, held = consumer_house(), []
+    house.commit("g", {("t", 0): OLD})
+    commit = GroupOffsets.commit
+    monkeypatch.setattr(GroupOffsets, "commit", lambda *arguments: held.append(arguments))
+    ask(house, ResetAction.START, {0: NEW})
+
+    house.clock.advance((own.RESET_TIMEOUT_SECONDS + 1) * 1000)
+    house.settle()
+    assert ResetState.REVOKING == ask(house, ResetAction.STATUS, {}).state
+
+    commit(*held.pop())
+    house.settle()
+    assert ResetState.WRITTEN == ask(house, ResetAction.STATUS, {}).state
 
 
 # -- what the consumers do with the new offset

@@ -2,7 +2,8 @@
 
 import pytest
 
-from kbroker.config.topics import RETENTION_SUSPENDED
+from kbroker.config.options import DEAD_LETTER_TOPIC
+from kbroker.config.topics import RETENTION_SUSPENDED, TAKES_DEAD_LETTERS
 from kbroker.provisioning import pruning
 from kbroker.provisioning.changes import ALLOW_DELETE, ALLOW_WIDER_ACCESS, Step
 from kbroker.provisioning.definitions import (
@@ -17,7 +18,7 @@ from kbroker.provisioning.definitions import (
     WrongDefinition,
 )
 from kbroker.provisioning.plan import Choices, make_plan
-from kbroker.provisioning.state import Login, State
+from kbroker.provisioning.state import Login, Registered, State
 from tests.support.acls import allow, deny
 
 SUPER = Login("User:admin")
@@ -27,10 +28,11 @@ ADMINISTERS = [allow("ALL", "CLUSTER"), allow("ALL", "TOPIC", "shop.", prefixed=
 RATE = {"producer_byte_rate": 1.0}
 
 
-def planned(present, *, login=SUPER, sections=SECTIONS, choices=None, **wanted):
+def planned(present, *, login=SUPER, sections=SECTIONS, choices=None, facts=None, **wanted):
     ids = {topic.name: bytes(16) for topic in present.topics}
     file = Definitions(**wanted, prefixes=("shop.",), sections=frozenset(sections))
-    return make_plan(file, State(present, 3, topic_ids=ids, login=login), choices or Choices(prune=True))
+    state = State(present, 3, topic_ids=ids, login=login, **facts or {})
+    return make_plan(file, state, choices or Choices(prune=True))
 
 
 def lines(plan):
@@ -68,6 +70,97 @@ def test_without_the_flag_claimed_entries_stay_as_differences():
 def test_other_names_and_sections_that_the_file_lacks_are_not_pruned():
     for plan in (planned(entries("shopping")), planned(entries("shop.old"), sections=())):
         assert ([], []) == (plan.changes, plan.remaining)
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+def test_a_section_prunes_only_its_own_kind_and_keeps_what_it_lists(section):
+    listed, old = entries("shop.kept"), entries("shop.old")
+    present = Definitions(**{each: getattr(listed, each) + getattr(old, each) for each in SECTIONS})
+    facts = {"registered": {"shop.kept": Registered(1, 1)}}
+
+    plan = planned(present, sections=[section], facts=facts, **{section: getattr(listed, section)})
+
+    assert getattr(old, section) == [change.entry for change in plan.changes]
+
+
+@pytest.mark.parametrize(
+    "entity, is_pruned",
+    [
+        ({"client-id": "shop.a"}, True),
+        ({"user": "shop.a", "client-id": "pay.a"}, True),
+        ({"user": "pay.a", "client-id": "shop.a"}, False),
+        ({"user": None, "client-id": "shop.a"}, False),
+    ],
+)
+def test_a_quota_belongs_to_its_user_or_else_to_its_client_id(entity, is_pruned):
+    listed = Quota({"user": "shop.a"}, RATE)
+
+    plan = planned(Definitions(quotas=[listed, Quota(entity, RATE)]), quotas=[listed])
+
+    assert [entity] * is_pruned == [change.entry.entity for change in plan.changes]
+
+
+@pytest.mark.parametrize(
+    "acl, is_pruned",
+    [
+        (allow("READ", "TOPIC", "shop.a", user="shop.web"), True),
+        (allow("READ", "GROUP", "shop.a", user="shop.web"), True),
+        (allow("WRITE", "TRANSACTIONAL_ID", "shop.a", user="shop.web"), True),
+        (allow("DESCRIBE", "USER", "shop.a", user="shop.web"), False),
+        (allow("READ", "TOPIC", "pay.a", user="shop.web"), False),
+        (allow("READ", "TOPIC", "shop.a", user="pay.x"), False),
+        (deny("READ", "TOPIC", "shop.a", user="pay.x"), False),
+        (allow("READ", "TOPIC", "shop.a", user="*"), False),
+        (allow("READ", "TOPIC", "shop.a", user="shop.ci"), False),
+        (deny("READ", "TOPIC", "shop.a", user="shop.ci"), True),
+    ],
+)
+@pytest.mark.parametrize("is_named", [False, True], ids=["alone", "with a listed ACL"])
+def test_an_acl_is_pruned_only_if_the_file_manages_both_its_resource_and_its_principal(
+    acl, is_pruned, is_named
+):
+    listed = [allow("DESCRIBE", "TOPIC", "shop.a")._replace(principal=acl.principal)] * is_named
+    present = Definitions(acls=[acl, *listed])
+
+    plan = planned(present, login=Login("User:shop.ci"), acls=listed, principals=("User:shop.*",))
+
+    assert [acl] * is_pruned == [change.entry for change in plan.changes]
+
+
+@pytest.mark.parametrize("acl", [allow("ALL", "CLUSTER"), allow("ALL", "TOPIC", "*")])
+def test_a_prefix_that_matches_the_name_of_a_shared_resource_does_not_claim_it(acl):
+    assert not pruning.claims(Definitions(prefixes=(acl.name[0],)), acl)
+
+
+@pytest.mark.parametrize(
+    "in_use, configs, is_pruned",
+    [
+        ("shop.letters", {"a": "c"}, False),
+        ("shop.letters", {DEAD_LETTER_TOPIC: "pay.letters"}, True),
+        ("pay.letters", {DEAD_LETTER_TOPIC: "shop.letters"}, False),
+        ("pay.letters", {"a": "c"}, True),
+    ],
+)
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_dead_letter_topic_is_pruned_only_if_no_group_will_use_it(in_use, configs, is_pruned, is_shared):
+    present = Definitions(
+        [Topic("shop.letters", 1, 1)], groups=[Group("pay.jobs", {DEAD_LETTER_TOPIC: in_use})]
+    )
+    used = {"pay.jobs": in_use} | ({"other": "shop.letters"} if is_shared else {})
+
+    plan = planned(present, facts={"dead_letter_topics": used}, groups=[Group("pay.jobs", configs)])
+
+    assert (is_pruned and not is_shared) == (Step.DELETE_TOPIC in [change.step for change in plan.changes])
+
+
+@pytest.mark.parametrize("why, pruned", [(None, ["shop.letters", "shop.plain"]), ("denied", ["shop.plain"])])
+def test_an_unused_topic_that_accepts_dead_letters_is_pruned_only_if_all_groups_are_known(why, pruned):
+    topics = [Topic("shop.letters", 1, 1, {TAKES_DEAD_LETTERS: "true"}), Topic("shop.plain", 1, 1)]
+
+    plan = planned(Definitions(topics), facts={"missing_dead_letter_topics": why})
+
+    assert pruned == [change.name for change in plan.changes]
+    assert [bool(why)] * 2 == [bool(plan.uncompared), bool(plan.warnings)]
 
 
 @pytest.mark.parametrize("name", ["my-shop.old", "shop", "Shop.old"])
@@ -125,6 +218,12 @@ def test_only_the_last_acl_that_covers_a_resource_needs_the_flag(kept, needs):
     [change] = planned(Definitions(acls=[allow("READ", "TOPIC", "shop.a"), kept]), acls=[kept]).changes
 
     assert needs == change.needs
+
+
+def test_acls_that_are_pruned_together_do_not_cover_each_other():
+    acls = [allow("READ", "TOPIC", "shop.a"), allow("READ", "TOPIC", "shop.", prefixed=True)]
+
+    assert [ALLOW_WIDER_ACCESS] * 2 == [change.needs for change in planned(Definitions(acls=acls)).changes]
 
 
 def test_a_denial_is_deleted_last_and_needs_the_flag():
@@ -186,10 +285,23 @@ def test_no_warning_advises_removing_a_shared_logins_right_on_the_cluster_or_on_
     assert ("may belong to another team" in warning, "acl remove" in warning) == (True, False)
 
 
-def test_a_right_that_a_wider_acl_keeps_is_not_lost():
-    wider = allow("ALL", "TOPIC", "shop.", user="pay.x", prefixed=True)
+WIDER = allow("ALL", "TOPIC", "shop.", user="pay.x", prefixed=True)
 
-    assert not any("loses" in each for each in planned(Definitions(acls=PAYS), acls=[wider]).warnings)
+
+@pytest.mark.parametrize(
+    "present, listed, is_lost",
+    [
+        ([], [WIDER], False),
+        ([WIDER], [], True),
+        ([], [WIDER._replace(host="192.0.2.1")], True),
+        ([], [WIDER._replace(principal="User:pay.y")], True),
+        ([], [deny("ALL", "TOPIC", "shop.", user="pay.x", prefixed=True)], True),
+    ],
+)
+def test_a_right_is_lost_unless_a_wider_acl_keeps_it(present, listed, is_lost):
+    warnings = planned(Definitions(acls=PAYS + present), acls=listed).warnings
+
+    assert is_lost == any("loses" in each and "READ on TOPIC shop.a" in each for each in warnings)
 
 
 def test_a_new_acl_of_a_principal_that_the_file_does_not_manage_gets_a_warning():
