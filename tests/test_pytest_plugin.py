@@ -391,7 +391,7 @@ def test_the_summary_names_a_test_of_a_cluster_whose_variable_names_the_single_b
 
 
 async def test_a_wait_that_fails_on_the_event_loop_says_that_it_has_blocked_the_loop():
-    with Broker() as broker, pytest.raises(TimeoutError, match="blocked the event loop"):
+    with Broker() as broker, pytest.raises(TimeoutError, match="blocked the test's event loop"):
         broker.wait_for_records("orders", timeout=0)
 
 

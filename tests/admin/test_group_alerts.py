@@ -28,7 +28,7 @@ def billing(*, members="1x29 0x400", committed="0+60x29 1800x400", lag="0x29 0+6
 
 
 def gone(lag):
-    return [f'Group "billing" has no members, and a lag of {lag} in orders.']
+    return [f'Group "billing" has a lag of {lag} in orders, and no member reads that topic.']
 
 
 @pytest.mark.parametrize("where", [{}, {"lag": None}], ids=["on its coordinator", "elsewhere"])
