@@ -15,17 +15,20 @@ from kbroker.console.app import HERE, PAGES
 from kbroker.console.catalogs import Catalogs
 from kbroker.console.memory import Memory
 from kbroker.console.site import Site
+from kbroker.protocol.messages import security
+from kbroker.security.sasl.scram import SHA_512
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
 from tests.support.console import Visitor, console, hidden_fields
 from tests.support.peers import Certificates, free_ports
-from tests.support.raw_client import address_of, produce_request, stored
+from tests.support.raw_client import address_of, error_codes, produce_request, stored
 from tests.support.raw_groups import commit, committed
 from tests.support.registry import Api, RegistryProcess, record
 from tests.support.storage import batch
 
 TOKEN = "+123456789+bcde/="
 PROXIED = ("--behind-proxy", "--url", "https://kafka.example.com")
+FOREIGN = {"Origin": "https://example.com"}
 # Only the paths come from the console's table. The access that each page needs is stated here.
 PROTECTED_PATHS = [
     path.format(name="t", partition=0, offset=0, reset="1")
@@ -67,6 +70,7 @@ def test_every_page_is_refused_without_the_token(running):
     assert {401} == {stranger.get(path).status for path in [*PROTECTED_PATHS, "/unknown"]}
     assert {401} == {stranger.post(path, confirmed=1).status for path in CHANGING_PATHS}
     assert 401 == stranger.get("/", token="ü" * 32).status
+    assert {401} == {stranger.post("/login", console_token=each).status for each in ("", "token=", "x" * 32)}
     assert "/" == stranger.post("/login", user="anne", password="x").headers["location"]
     assert {} == stranger.cookies
 
@@ -75,6 +79,12 @@ def test_only_the_pages_that_make_changes_accept_a_post_and_each_needs_the_form_
     expected = dict.fromkeys(PROTECTED_PATHS, 405) | dict.fromkeys(CHANGING_PATHS, 403)
 
     assert expected == {path: visitor.post(path, form_token="guessed").status for path in PROTECTED_PATHS}
+
+
+def test_a_wrong_token_in_the_address_does_not_replace_the_form_token(broker, visitor, topic):
+    visitor.post(f"/topics/{topic}/delete?token=guessed", confirmed=1, form_token="")
+
+    assert topic in broker.topics()
 
 
 def test_a_stranger_cannot_send_a_large_form(running):
@@ -87,7 +97,7 @@ def test_the_token_becomes_a_cookie_and_leaves_the_address(running):
     answer = visitor.get("/topics", q="a", token=token)
 
     assert "/topics?q=a" == answer.headers["location"]
-    assert "HttpOnly" in answer.headers["set-cookie"]
+    assert {"HttpOnly", "SameSite=lax"} <= set(answer.headers["set-cookie"].split("; "))
     assert token not in answer.headers["set-cookie"] + visitor.follow(answer).body.decode()
 
 
@@ -168,7 +178,11 @@ def test_a_shared_console_takes_a_login_over_https_and_limits_the_attempts(with_
         assert 303 == visitor.get("/topics").status  # the token is no login
 
         refusals = [visitor.post("/login", user="bob", password="wrong").status for _ in range(6)]
-        page = visitor.follow(visitor.post("/login", user="anne", password=PASSWORD, next="/topics"))
+        assert 429 == visitor.post("/login", user="bob", password=PASSWORD).status
+        assert 403 == visitor.post("/login", FOREIGN, user="anne", password=PASSWORD).status
+        answer = visitor.post("/login", user="anne", password=PASSWORD, next="/topics")
+        assert {"HttpOnly", "Secure"} <= set(answer.headers["set-cookie"].split("; "))
+        page = visitor.follow(answer)
         cookies = dict(visitor.cookies)
         visitor.post("/logout")
         visitor.cookies = cookies
@@ -282,6 +296,45 @@ def test_a_form_token_is_valid_only_in_its_own_session(privileged):
         assert "another login session" in admin.post("/new-topic", form_token=token, topic="fresh").text
 
 
+@pytest.mark.slow
+def test_a_login_as_another_user_ends_the_former_session_unless_it_fails(privileged):
+    set_acls(privileged.admin)
+    visitor, copy = visitor_of(privileged, "admin"), Visitor.with_link(privileged.link)
+    copy.cookies = {name: value for name, value in visitor.cookies.items() if "login" in name}
+
+    assert 401 == visitor.post("/login", user="anne", password="wrong").status
+    assert "secret-topic" in copy.get("/topics").text
+    answer = visitor.post("/login", user="anne", password=PASSWORD, next="//example.com")
+
+    assert "/" == answer.headers["location"]
+    assert "secret-topic" not in visitor.get("/topics").text
+    assert 401 == copy.get("/topics").status
+
+
+@pytest.mark.slow
+def test_a_former_password_changes_nothing_over_an_open_connection_and_ends_its_session(privileged):
+    def set_password(password):
+        salted = SHA_512.salted_password(password, b"salt", 4096)
+        new = security.ScramCredentialUpsertion(
+            name="cy", mechanism=SHA_512.code, iterations=4096, salt=b"salt", salted_password=salted
+        )
+        request = security.AlterUserScramCredentialsRequest(deletions=[], upsertions=[new])
+        assert not any(error_codes(privileged.admin.ask(request, 0)))
+
+    set_password(PASSWORD)
+    set_acls(privileged.admin, allow("ALL", "TOPIC", "*", user="cy"))
+    cy = visitor_of(privileged, "cy")
+    cy.cookies = {name: value for name, value in cy.cookies.items() if "token" not in name}
+    form = hidden_fields(cy.get("/new-topic"))
+
+    set_password("another")
+    answer = cy.post("/new-topic", **form, topic="fresh", partitions=1)
+
+    assert answer.headers["location"].startswith("/login")
+    assert "fresh" not in privileged.broker.topics()
+    assert 401 == cy.get("/topics").status
+
+
 def test_only_the_token_and_the_cookie_of_a_session_open_that_session():
     known = visitors.Visitors(TOKEN)
     holder, anne = known.by_token(TOKEN), known.log_in(Credentials("PLAIN", "anne", "x"))
@@ -357,6 +410,8 @@ def test_logins_end_with_their_time_and_one_user_pushes_out_only_their_own(monke
         ("--url https://kafka.example.com", "or --behind-proxy"),
         ("--listen 0.0.0.0 --behind-proxy", "with --url"),
         ("--behind-proxy --url http://kafka.example.com", "Use https://kafka.example.com"),
+        (f"--url http://localhost:1 --https-cert {shlex.quote(__file__)}", "does not use TLS"),
+        ("--behind-proxy --url https://anne@kafka.example.com", "not of the form"),
         ("--behind-proxy --url kafka.example.com", "not of the form"),
         ("--behind-proxy --url https://example.com/kafka", "has a path"),
         ("--listen 0.0.0.0:80", "--port"),

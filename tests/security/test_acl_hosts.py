@@ -69,6 +69,24 @@ def test_a_malformed_network_is_refused_and_a_stored_one_matches_nobody(host):
     index.remove(acl)
 
 
+@pytest.mark.parametrize("host", ["*", "10.0.0.1", "10.0.0.0/8"])
+@pytest.mark.parametrize("user", ["anne", "*"])
+@pytest.mark.parametrize("name, prefixed", [("t", False), ("*", False), ("t", True)])
+def test_every_form_of_a_denial_beats_an_exact_permission(name, prefixed, user, host):
+    denial = deny("WRITE", "TOPIC", name, user=user, host=host, prefixed=prefixed)
+    index = index_of(allow("WRITE", "TOPIC", "t", host="10.0.0.1"), denial)
+
+    for networks_allow in (True, False):
+        index.let_networks_allow(networks_allow)
+        assert not writes(index, "10.0.0.1")
+    index.remove(denial)
+    assert writes(index, "10.0.0.1")
+
+
+def test_a_permission_for_a_network_is_only_for_its_user():
+    assert not writes(index_of(allow("WRITE", "TOPIC", "t", user="bob", host="10.0.0.0/8")), "10.0.0.1")
+
+
 def test_a_permission_that_is_not_in_effect_yet_still_closes_its_resource():
     index = index_of(allow("WRITE", "TOPIC", "*", host="10.0.0.0/8"), open_by_default=True)
     index.let_networks_allow(False)

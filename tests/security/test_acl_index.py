@@ -6,8 +6,8 @@ from itertools import product
 import pytest
 
 from kbroker.security.acl_index import AclIndex
-from kbroker.security.acls import Operation, Resource
-from tests.support.acls import allow, random_acl, twin_allows
+from kbroker.security.acls import MATCH, AclFilter, Operation, Pattern, Resource
+from tests.support.acls import allow, deny, random_acl, twin_allows
 
 PATTERNS = ["*", "a", "ab", "abc", "b", "A"]
 NAMES = ["", "x", *PATTERNS, *(name + "x" for name in PATTERNS)]
@@ -34,6 +34,25 @@ def test_the_index_decides_as_a_reading_of_all_acls_does(seed, open_by_default):
                 index.operations("User:anne", "127.0.0.1", resource, name) >> operation & 1 for name in NAMES
             ]
             assert any(expected) == index.allows_some("User:anne", "127.0.0.1", operation, resource)
+
+
+@pytest.mark.parametrize("field", AclFilter._fields)
+def test_a_filter_selects_no_acl_that_differs_in_one_field(field):
+    acl = allow("READ", "TOPIC", "t")
+    other = deny("WRITE", "GROUP", "*", user="*", host="127.0.0.1", prefixed=True)
+    differing = acl._replace(**{field: getattr(other, field)})
+
+    for wanted in AclFilter(*acl), AclFilter(**{field: getattr(acl, field)}):
+        assert (True, False) == (wanted.matches(acl), wanted.matches(differing))
+
+
+def test_only_a_match_filter_selects_the_prefixes_and_wildcards_that_cover_its_name():
+    acls = [allow("READ", "TOPIC", name, prefixed=name in "ab") for name in ("ax", "*", "a", "b", "axe")]
+
+    assert [acls[:3], acls[:1], acls[:1], []] == [
+        list(filter(AclFilter(name="ax", pattern=pattern).matches, acls))
+        for pattern in (MATCH, AclFilter().pattern, Pattern.LITERAL, Pattern.PREFIXED)
+    ]
 
 
 def test_an_ipv6_host_may_be_written_as_java_writes_it():
