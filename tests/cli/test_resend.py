@@ -223,6 +223,26 @@ def test_an_aborted_original_is_committed_only_by_force(broker, queue, resend):
     assert {"original": 1} == resend(queue, "--force", "--execute")
 
 
+@pytest.mark.slow
+def test_a_transaction_marker_is_not_sent_as_a_job_even_by_force(broker, queue, resend):
+    fail_aborted(broker, queue)
+    queue.forge(1, None)
+
+    assert {"original": 1, "gone": 1} == resend(queue, "--force", "--execute", code=1)
+
+
+def test_a_damaged_original_is_not_sent(queue_of, resend, monkeypatch):
+    def with_damaged_jobs(browser, *arguments, entries_of=browsing.Browser.entries_of):
+        for entry in entries_of(browser, *arguments):
+            yield entry._replace(note="its CRC is wrong") if entry.record.value == b"a" else entry
+
+    queue = queue_of(copy=False)
+    queue.fail(b"a")
+    monkeypatch.setattr(browsing.Browser, "entries_of", with_damaged_jobs)
+
+    assert {"gone": 1} == resend(queue, "--execute", code=1)
+
+
 def test_the_notice_of_a_copy_says_that_its_job_may_have_been_aborted(broker, queue, cli):
     fail_aborted(broker, queue)
     cli("topic", "delete-records", queue.name, "--before", 1)
@@ -513,6 +533,18 @@ def test_a_job_stays_in_doubt_until_it_is_sent_by_force(queue, cli, resend, fail
     assert {"copy": 1} == resend(queue, "--force", "--execute")
     assert {"sent-before": 1} == resend(queue, "--force", "--execute")
     assert [b"new", b"a"] == queue.values("read_uncommitted")
+
+
+def test_a_job_in_doubt_counts_as_sent_once_an_interrupted_run_has_written_it_by_force(
+    queue, cli, resend, fail_run
+):
+    queue.fail(b"a")
+    fail_run(queue, 5)
+    cli("topic", "delete-records", queue.name, "--before", 2)
+    assert {"in-doubt": 1} == resend(queue, "--execute", code=1)
+    fail_run(queue, 5, "--force")
+
+    assert {"sent-before": 1} == resend(queue, "--force", "--execute")
 
 
 def test_a_job_that_a_run_has_found_unsent_does_not_come_into_doubt_later(queue, cli, resend, fail_run):

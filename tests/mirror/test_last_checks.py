@@ -1,14 +1,17 @@
 """A cut-over notices each kind of change at the source up to its last moment, in any topic, partition or group."""
 
 import asyncio
+import json
 from unittest.mock import AsyncMock
 
 import pytest
 
 from kbroker.cli import common, questions
+from kbroker.client.errors import ClientError
 from kbroker.mirror import following, marks, promotion, side
 from kbroker.mirror.group_sync import GroupSync
-from tests.support.mirrors import begin, commit, run, states, transactional, values
+from tests.support.mirrors import begin, commit, consumer, join, run, states, transactional, values
+from tests.support.waiting import LIMIT_S
 
 pytestmark = pytest.mark.slow
 
@@ -130,6 +133,58 @@ def test_a_transaction_that_is_open_only_in_the_copy_is_not_aborted_by_a_cut_ove
 
     assert "the copy of v has an open transaction" in mirror("promote", code=1).stderr
     assert {"following"} == set(states(mirror).values())
+
+
+def test_a_topic_that_a_cut_over_has_left_closing_is_not_opened_without_the_checks_of_one(
+    old, mirror, monkeypatch
+):
+    with monkeypatch.context() as failing:
+        failing.setattr(marks, "set_promoted", AsyncMock(side_effect=ClientError("interrupted")))
+        mirror("promote", "-t", "t", code=1)
+
+    with consumer(old, "billing") as member:
+        join(member)
+        assert "billing has members at the source" in mirror("promote", code=1).stderr
+    old.produce("t", "late", partition=1)
+    assert "the topic t is an earlier copy" in mirror("copy", "-t", "t", code=1).stderr
+    assert "the topic t" in mirror("promote", "-t", "t", code=1).stderr
+    assert "closing" == states(mirror)["t"]
+
+
+def test_a_forced_promotion_opens_only_the_selected_copies_and_reports_a_transaction_at_offset_0(
+    old, new, mirror
+):
+    mirror("promote", "-t", "u")
+    begin(producer := transactional(old, "slow"), ("t", "open", None, 1))  # noqa: F841 -- keeps it open
+    mirror("follow", "--once")
+    new.produce("own", "a")
+    begin(own := transactional(new, "own"), ("u", "own", None, 0))
+
+    done = json.loads(run(new, "mirror", "promote", "--force", "--exclude", "v", "-o", "json").stdout)
+
+    own.commit_transaction(LIMIT_S)
+    assert ["t"] == done["promoted"]
+    assert [("t", 1, 0)] == [
+        (each["topic"], each["partition"], each["first_offset"]) for each in done["torn"]
+    ]
+    assert ["promoted", "promoted", "following"] == [states(mirror)[each] for each in TOPICS]
+    assert "matches 'own'" in run(new, "mirror", "promote", "--force", "-t", "own", code=1).stderr
+
+
+def test_a_topic_that_replaces_a_copy_is_not_stopped_in_its_place(old, new, mirror, monkeypatch):
+    async def replace_first(*arguments, stop=marks.stop):
+        new.delete_topic("t")
+        new.produce("t", "own")
+        await stop(*arguments)
+
+    mirror("follow", "--once", "-t", "t")
+    old.delete_topic("t")
+    old.create_topic("t")
+    monkeypatch.setattr(marks, "stop", replace_first)
+
+    mirror("follow", "--once", "-t", "t", code=1)
+
+    assert {} == new.call(lambda node: node.cluster.state.topic_config("t"))
 
 
 def test_a_group_whose_use_is_unknown_holds_up_the_cut_over(mirror, monkeypatch):
