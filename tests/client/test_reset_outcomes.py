@@ -54,10 +54,14 @@ def coordinator(monkeypatch):
     async def describe_group(*_):
         return SimpleNamespace(members=[], group_state="Stable")
 
+    async def no_transactions(*_):
+        return set()
+
     for module in reset_outcomes, running_resets:
         monkeypatch.setattr(module, "ask_coordinator", Coordinator.ask)
     monkeypatch.setattr(reset_outcomes, "committed", Coordinator.committed)
     monkeypatch.setattr(reset_outcomes, "describe_group", describe_group)
+    monkeypatch.setattr(reset_outcomes, "pending_in_transactions", no_transactions)
     return Coordinator()
 
 

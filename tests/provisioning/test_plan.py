@@ -127,6 +127,28 @@ def test_an_acl_is_pruned_only_if_the_file_manages_both_its_resource_and_its_pri
     assert [acl] * is_pruned == [change.entry for change in plan.changes]
 
 
+@pytest.mark.parametrize(
+    "user, principals, listed, is_reported",
+    [
+        ("shop.a", ("User:shop.b",), allow("READ", "GROUP", "shop.a", user="shop.a"), True),
+        ("shop.a", ("User:shop.b",), allow("READ", "GROUP", "shop.a", user="shop.b"), False),
+        ("pay.x", None, allow("WRITE", "TOPIC", "pay.a"), True),
+        ("pay.x", None, allow("WRITE", "TOPIC", "pay.b"), False),
+    ],
+)
+def test_an_acl_outside_the_prefixes_is_reported_if_the_file_names_its_user_or_resource(
+    user, principals, listed, is_reported
+):
+    acl = allow("READ", "TOPIC", "pay.a", user=user)
+    wanted = Definitions(
+        acls=[listed], prefixes=("shop.",), principals=principals, sections=frozenset(SECTIONS)
+    )
+
+    deleted, staying = pruning.unlisted_acls(wanted, [acl], ())
+
+    assert ([], [acl] * is_reported) == (deleted, list(staying))
+
+
 @pytest.mark.parametrize("acl", [allow("ALL", "CLUSTER"), allow("ALL", "TOPIC", "*")])
 def test_a_prefix_that_matches_the_name_of_a_shared_resource_does_not_claim_it(acl):
     assert not pruning.claims(Definitions(prefixes=(acl.name[0],)), acl)
