@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import ssl
 from contextlib import suppress
+from functools import partial
 
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID
@@ -13,6 +14,7 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.security.principals import subject_of
 from kbroker.security.tls_trials import check_options
+from kbroker.security.watched_tls import WatchedTls
 from kbroker.server.tls_listener import TlsListener
 from tests.support.inside import Broker
 from tests.support.reloads import (
@@ -162,6 +164,34 @@ def test_an_expired_copy_of_a_ca_does_not_replace_the_valid_one(files):
         watched.reload()
 
     assert {"ann", "bob", "cy"} == admitted(watched)
+
+
+@pytest.mark.parametrize("name, key", [("stranger", None), ("other", STRANGER.key)], ids=["key", "subject"])
+def test_an_expired_certificate_of_another_key_or_subject_does_not_keep_a_removed_ca(files, name, key):
+    watched = files.watch(ROOT, STRANGER)
+
+    files.trust(ROOT, issue(name, ca=True, key=key, ends_in_days=-1))
+    watched.reload()
+
+    assert {"ann", "bob", "cy"} == admitted(watched)
+
+
+def test_an_unusable_list_does_not_undo_the_revocations_of_the_former_one(files):
+    watched = files.watch(ROOT, crl(ROOT, BOB))
+
+    files.trust(ROOT, crl(ROOT, signer=STRANGER))
+    with pytest.raises(StartError, match="is not signed by that CA"):
+        watched.reload()
+
+    assert {"ann"} == admitted(watched)
+
+
+@pytest.mark.parametrize("client_auth, mutual", [("requested", False), ("none", True)])
+def test_revocations_apply_wherever_a_certificate_is_verified(files, client_auth, mutual):
+    lists = crl(ROOT, BOB, MIDDLE), crl(ISSUING)
+    kind = partial(WatchedTls, mutual=mutual)
+
+    assert {"ann"} == admitted(files.watch(ROOT, *lists, options={"ssl.client.auth": client_auth}, kind=kind))
 
 
 def test_an_unusable_keystore_does_not_hold_back_a_revocation(files):

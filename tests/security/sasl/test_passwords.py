@@ -31,6 +31,11 @@ def test_the_server_follows_the_example_of_rfc_7677():
     assert Accepted("user", SERVER_FINAL) == server.step(CLIENT_FINAL)
 
 
+def test_the_client_trusts_no_server_that_skips_the_challenge():
+    with pytest.raises(ValueError, match="signature"):
+        ScramClient(SHA_256, "user", CLIENT_NONCE).verify(b"")
+
+
 def test_the_client_follows_the_example_of_rfc_7677_and_checks_the_server():
     client = ScramClient(SHA_256, "user", CLIENT_NONCE)
 
@@ -76,6 +81,7 @@ def test_a_wrong_first_message_is_refused(message, why):
         (b"biws", b"eSws", "channel binding"),
         (b"p=dHzb", b"p=AHzb", "wrong password"),
         (b"p=dHzb", b"p=", "malformed"),
+        (b",p=", b",x=", "malformed"),
     ],
 )
 def test_a_wrong_final_message_is_refused(old, new, why):

@@ -135,6 +135,14 @@ def test_unsigned_hmac_and_altered_tokens_are_refused():
     assert "signature" in outcome(bearer(f"{header}.{admin}.{signature}")).why
 
 
+@pytest.mark.parametrize(
+    "message, reason",
+    [(b"", "protocol"), (b"n,,\x01host=a\x01\x01", "protocol"), (bearer("opaque"), "token")],
+)
+def test_a_message_without_a_jwt_is_refused(message, reason):
+    assert reason == outcome(message).reason
+
+
 def test_a_deeply_nested_header_is_refused():
     header = urlsafe_b64encode(b'{"x":' + b"[" * 12_001).decode()
 
