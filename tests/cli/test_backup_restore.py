@@ -702,6 +702,16 @@ def test_an_earlier_restore_with_fewer_records_is_not_taken_for_this_one(broker,
     id = backup.create("t", 2, partitions)
     backup.point(*(replace(each, topic_id=id) for each in entries))
 
+    said = restore("--point", "2", code=1).err
+
+    assert ("has been written to" in said, "nothing is left to do" in said) == (True, False)
+
+
+def test_an_equal_transaction_marker_does_not_make_a_topic_count_as_restored(backup, restore):
+    for producer_id, first in (1, in_transaction(0, 1)), (2, batch_at(0, padding=1)):
+        backup.point(backup.entry(first + marker_at(1, producer_id, COMMIT)))
+    restore("--point", "1")
+
     assert "has been written to" in restore("--point", "2", code=1).err
 
 

@@ -539,6 +539,7 @@ def test_a_job_in_doubt_counts_as_sent_once_an_interrupted_run_has_written_it_by
     queue, cli, resend, fail_run
 ):
     queue.fail(b"a")
+    cli("topic", "delete-records", queue.name, "--before", 1)  # so that both runs send the copy
     fail_run(queue, 5)
     cli("topic", "delete-records", queue.name, "--before", 2)
     assert {"in-doubt": 1} == resend(queue, "--execute", code=1)
