@@ -7,6 +7,7 @@ import pytest
 
 from kbroker.errors import ErrorCode
 from kbroker.protocol.records import build_batch, record
+from kbroker.replication.follower.role import SAVING_START
 from tests.sim import damaged, replicated
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.checks.replicas import ReplicaCheck
@@ -534,3 +535,32 @@ def test_a_follower_catches_up_after_a_power_cut_kept_the_epochs_of_lost_records
         assert replicated.stored(sim[0]) == replicated.stored(follower)
         assert replicated.replica(sim[0]).log.epochs.pairs == replicated.replica(follower).log.epochs.pairs
         replicas.check_whole_logs()
+
+
+def test_a_follower_rejoins_if_an_older_log_start_is_saved_after_it_dropped_its_log(sim):
+    leader, follower = sim[0], sim[1]
+    replicated.create(sim)
+    first = replicated.write(sim, b"deleted first")
+    sim.run(1)
+    replica, results = replicated.replica(follower), follower.threads.results
+    # The follower begins to save a log start offset, and that one write takes very long.
+    results.hold()
+    deleting = sim.spawn(sim.client.delete_records("t", 0, first + 1))
+    sim.until(lambda: replica.log.start == first + 1 and results.waiting)
+    slow_write = results.waiting.pop()
+    results.release()
+    # Meanwhile the leader deletes a record that the follower has missed, so the follower drops its log.
+    sim.isolate(follower)
+    sim.break_connections(follower, leader)
+    role, start = replica.following, replicated.write(sim, b"missed") + 1
+    sim.wait(deleting)
+    sim.wait(sim.client.delete_records("t", 0, start))
+    replicated.write(sim, b"kept")
+    sim.heal()
+    sim.until(lambda: role.state == SAVING_START)
+    assert (0, start) == (replica.log.saved_start, replica.log.start)
+
+    results.enter(slow_write)
+
+    replicated.until_in_sync(sim)
+    assert (start, [b"kept"]) == (replica.log.saved_start, replicated.stored(follower))

@@ -260,7 +260,9 @@ class Following(FollowerRole):
 
     def _start_saved(self, start: int, error: BaseException | None) -> None:
         if error is None:
-            self._saved_start = min(start, self.partition.log.start)
+            # A save may end after the log was dropped and restarted at a higher offset. Keep that higher offset, because
+            # the leader admits a follower to the in-sync set only once it has reported the leader's log start.
+            self._saved_start = min(max(start, self._saved_start), self.partition.log.start)
             self._report()
         else:
             # Saving the log start offset failed, and the log has already reported the error. Retry after a delay.
