@@ -77,6 +77,15 @@ def test_jobs_come_again_with_key_headers_and_partition_and_a_second_run_sends_n
     assert 12 == len(queue.values())
 
 
+def test_a_job_is_sent_with_the_current_time_so_that_retention_keeps_it(broker, queue, resend):
+    started_ms = time.time_ns() // 1_000_000
+    queue.fail(b"a", timestamp=started_ms - 3_600_000)
+
+    resend(queue, "--execute")
+
+    assert [False, True] == [each.timestamp >= started_ms for each in broker.records(queue.name)]
+
+
 def test_a_preview_names_the_topic_and_its_other_groups_and_changes_nothing(broker, queue, cli):
     queue.fail(b"a")
     commit(broker.bootstrap_servers, f"audit of {queue.name}", queue.name, 0)

@@ -302,6 +302,20 @@ def test_a_permission_does_not_extend_to_another_type_of_resource_with_the_same_
     assert [{DENIALS[right[1]]}] * 2 == [exchange(stage, row, version, at).denials for _ in range(2)]
 
 
+@pytest.mark.parametrize("denied", ["GROUP", "TOPIC"])
+def test_a_remembered_permission_does_not_extend_to_another_type_of_resource_with_the_same_name(
+    stage, denied
+):
+    name = f"both-{denied}"
+    at = stage.open._replace(name=name, id=stage.admin.create(name), group=name)
+    allowed = replacing(denied, at, stage.open._replace(group="unused"))
+    succeed(stage.admin, permissions.commit(0, at), 8)
+    set_acls(stage.admin, *EVERYTHING, deny("READ", denied, name))
+    succeed(stage.anne, permissions.commit(0, allowed), 8)
+
+    assert DENIALS[denied] in error_codes(stage.anne.ask(permissions.commit(1, at), 8))
+
+
 def takes_several(row, right):
     at = Names("t", bytes(16), "g", Producer("x", 0, 0))
     one, other = (row.build(versions_of(row)[-1], each) for each in (at, replacing(right[1], at, ABSENT)))
