@@ -4,8 +4,9 @@
 
 To record with another checkout, run `PYTHONPATH=CHECKOUT:. python -P -m tests.cluster.replay.recorder`.
 
-Each log draws random commands on one subject. The commands are built from the current state, so most are accepted,
-and some have a stale epoch or version. Tests replay the stored bytes, so changing this file affects no old recording.
+Most logs draw random commands on one subject. The commands are built from the current state, so most are accepted,
+and some have a stale epoch or version. The scripted logs reach branches that depend on the stored feature level of a
+registration. Tests replay the stored bytes, so changing this file affects no old recording.
 """
 
 from __future__ import annotations
@@ -64,11 +65,15 @@ class Log:
                 features.check(command, self.state.brokers.values())
             except KafkaError:
                 continue
-            encoded = c.encode(command)
-            result, _ = self.state.apply(c.decode(encoded))
-            facts = Facts(self.state, result).values
-            self.entries.append(Entry(encoded, changes(self._facts, facts)))
-            self._facts = facts
+            self.append(command)
+
+    def append(self, command: c.Command) -> None:
+        """Append a command, whatever the cluster's feature level is."""
+        encoded = c.encode(command)
+        result, _ = self.state.apply(c.decode(encoded))
+        facts = Facts(self.state, result).values
+        self.entries.append(Entry(encoded, changes(self._facts, facts)))
+        self._facts = facts
 
     def pick(self, *values: Any) -> Any:
         return self.random.choice(values)
@@ -280,6 +285,40 @@ def restore(log: Log, source: ClusterState) -> Commands:
     yield c.DeleteTopics([TOPIC_ID])
 
 
+def grown_groups_topic(log: Log) -> Commands:
+    """Add partitions to `__consumer_offsets`, and restart: first without a feature level, as 0.1 did, then with one."""
+    yield c.FormCluster("cluster")
+    yield log.registration(0, feature_level=0, fenced=False)
+    yield c.CreateTopics([c.NewTopic(GROUPS_TOPIC, TOPIC_ID, [(0,), (0,)], {})])
+    for count, level in enumerate((0, features.LEVEL), start=2):
+        yield c.CreatePartitions([c.MorePartitions(TOPIC_ID, count, [(0,)])])
+        yield log.registration(0, feature_level=level, fenced=False)
+
+
+def outdated_brokers(log: Log) -> Commands:
+    """Remove old brokers: one is fenced, one is running, and one has registered again since the proposal."""
+    yield from new_cluster(log, {})
+    for broker in (1, 2, 3):
+        yield log.registration(broker, feature_level=features.MOVES)
+    yield c.UnfenceBroker(2, log.epoch_of(2))
+    yield c.RemoveOutdated({1: log.epoch_of(1), 2: log.epoch_of(2), 3: log.epoch_of(3) - 1})
+    yield c.UnfenceBroker(1, log.epoch_of(1))
+    yield c.SetLeaving([1], leaving=False)
+    yield c.RemoveOutdated({3: log.epoch_of(3)})
+    yield c.FinishRemoval(3, log.epoch_of(3))
+
+
+def overtaken_first_uses(log: Log) -> Commands:
+    """Enable transactions and share groups just after an older broker has registered, and again after its upgrade."""
+    yield from new_cluster(log, {})
+    for number, name in enumerate((TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC), start=2):
+        yield c.CreateTopics([c.NewTopic(name, UUID(int=number), [(0, 1, 2)], {})])
+    for level in (features.REPAIR, features.TRANSACTIONS, features.LEVEL):
+        yield log.registration(3, feature_level=level)
+        yield c.EnableTransactions()
+        yield c.EnableShareGroups()
+
+
 def record() -> dict[str, list[Entry]]:
     logs: dict[str, Log] = {}
 
@@ -300,6 +339,11 @@ def record() -> dict[str, list[Entry]]:
     draw("backups", backups)
     logs["restore"] = Log("restore")
     logs["restore"].extend(restore(logs["restore"], logs["backups"].state))
+    for script in (grown_groups_topic, outdated_brokers, overtaken_first_uses):
+        name = script.__name__.replace("_", "-")
+        log = logs[name] = Log(name)
+        for command in script(log):
+            log.append(command)
     return {name: log.entries for name, log in logs.items()}
 
 
