@@ -15,9 +15,6 @@ Invariants
 ----------
 - An offset that a mirror has written is in its entry for as long as the target has it.
 - No write replaces an offset that its mirror has not read, or reaches a promoted topic.
-
-A mirror older than 0.19.0 writes unconditionally. The offsets that it announces are kept until they are seen at the
-target, and the third stage restores any entry that it has overwritten.
 """
 
 from __future__ import annotations
@@ -97,7 +94,7 @@ class OffsetWriter:
     async def _save(self, group: str, read: Reading, entries: Changes) -> None:
         """Store a group's `written_offsets` entries.
 
-        If the user is not authorized, warn once and continue, because earlier versions did not need that permission. The
+        If the user is not authorized, warn once and continue, because the offsets can be copied without the entries. The
         group's offsets then only move forward, and do not follow a reset in the source cluster.
         """
         if group in self._denied:

@@ -28,15 +28,15 @@ from kbroker.observe import logs
 logger = logs.get_logger("mirror")
 
 PREFIX = f"{notes.GROUP}."
-# The maximum length of `Written.others` and of `Written.unconditional`, which list offsets that mirrors are about to
-# commit. If a stalled mirror commits an offset that has been dropped from these lists, the group is reported as `ahead`.
+# The maximum length of `Written.others`, which lists offsets that mirrors are about to commit. If a stalled mirror
+# commits an offset that has been dropped from this list, the group is reported as `ahead`.
 ANNOUNCED_MAX = 8
 
 
 class Written(msgspec.Struct, frozen=True, omit_defaults=True):
     """The offset that a mirror has committed, or is about to commit, for a group in one partition. Stored as JSON.
 
-    Versions before 0.19 know only the fields without a default.
+    Entries that were stored before version 0.19 have only the fields without a default.
     """
 
     offset: int
@@ -48,12 +48,12 @@ class Written(msgspec.Struct, frozen=True, omit_defaults=True):
     read_ms: int
     # Whether `offset` was capped at the copy's end offset, because the group's source offset was beyond it.
     is_capped: bool
-    # Whether `offset` is committed only if the group's offset in the target cluster is unchanged since it was read.
+    # True in every new entry. Without it, a mirror of version 0.24 that runs at the same time would keep `offset` listed
+    # after it can no longer be committed.
     is_conditional: bool = False
     # Offsets from earlier entries, which other mirrors may have committed or may still commit conditionally.
     others: tuple[int, ...] = ()
-    # Offsets that versions before 0.19 were about to commit. Those commits are unconditional, so they may arrive at any
-    # time.
+    # Further offsets like `others`, which only entries that were stored before version 0.25 have.
     unconditional: tuple[int, ...] = ()
 
     def after(self, former: Written | None, present: int | None) -> Written:
@@ -64,16 +64,11 @@ class Written(msgspec.Struct, frozen=True, omit_defaults=True):
         """
         if former is None:
             return self
-        others, unconditional = former.others, former.unconditional
-        if present != former.offset and former.is_conditional:
+        others = former.unconditional + former.others
+        if present != former.offset:
             others += (former.replaced, former.offset)
-        elif present != former.offset:
-            others, unconditional = (*others, former.replaced), (*unconditional, former.offset)
-        return replace(
-            self,
-            others=_newest(others, but=(present, self.offset)),
-            unconditional=_newest(unconditional, but=(present,)),
-        )
+        kept = dict.fromkeys(each for each in others if each not in (present, self.offset))
+        return replace(self, others=tuple(kept)[-ANNOUNCED_MAX:])
 
     def confirmed(self) -> Written:
         """Return the entry to store after `offset` is written.
@@ -134,7 +129,3 @@ async def delete_all(target: Side, topics: Collection[str]) -> None:
 async def _has_copies_but(target: Side, topics: Collection[str]) -> bool:
     others = await target.topics_where(lambda name: name not in topics)
     return any(each.is_copy for each in others.values())
-
-
-def _newest(offsets: tuple[int, ...], *, but: Collection[int | None]) -> tuple[int, ...]:
-    return tuple(dict.fromkeys(each for each in offsets if each not in but))[-ANNOUNCED_MAX:]

@@ -9,8 +9,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 
 from kbroker.client import admin
 from kbroker.client.resending.receipts import topic_of
-from kbroker.config.topic_state import MIRROR_GROUPS
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.mirror import marks
 from kbroker.protocol.messages.configs import AlterConfigsRequest, AlterConfigsResource
 from tests.support.mirrors import commit, consumer, join, paste, run, start_share_group
 from tests.support.raw_client import RawClient, address_of
@@ -353,21 +352,16 @@ def test_a_promotion_without_a_comparison_records_the_offsets_that_were_copied(o
     assert "It ran on both. A" in mirror("promote", code=1).stderr
 
 
-@pytest.mark.parametrize("cause", ["older broker", "excluded", "expired"])
+@pytest.mark.parametrize("cause", ["promoted by an earlier version", "excluded", "expired"])
 def test_a_group_without_a_record_is_named_as_not_checked_until_it_is_kept(
     old, new, mirror, monkeypatch, cause
 ):
-    async def refuse_records(cluster, changes, alter=admin.alter_topics):
-        if cause == "older broker" and any(MIRROR_GROUPS in each for each in changes.values()):
-            raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
-        await alter(cluster, changes)
-
     old.produce("t", *"abc")
     commit(old, "g", 1)
     with monkeypatch.context() as patched:
-        patched.setattr(admin, "alter_topics", refuse_records)
-        said = mirror("promote", *["--exclude-group", "g"] * (cause == "excluded")).stderr
-    assert (cause == "older broker") == ("keeps no record of this promotion" in said)
+        if cause == "promoted by an earlier version":
+            patched.setattr(marks, "set_promoted", lambda target, states, _: marks.set_marks(target, states))
+        mirror("promote", *["--exclude-group", "g"] * (cause == "excluded"))
     run(new, "consume", "t", "--group", "g", "--from", "beginning", "--stop-at-end")
     if cause == "expired":
         run(old, "group", "delete", "g")
