@@ -9,6 +9,9 @@ With KBROKER_COMPILE_CACHE=FOLDER the generated C and the extensions stay there.
 as after most changes of other modules, the C compiler does not run. KBROKER_COMPILE_OPTIMIZATION=0 makes a slower build in
 a fraction of the time, for tests.
 
+The code goes into two shared libraries, one for the broker and one for the tools, because a process loads a whole library
+as soon as it imports one of its modules. The libraries are compiled independently, and call each other as Python code does.
+
 An editable install is never compiled: what is edited would not be what runs.
 """
 
@@ -24,6 +27,8 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 MODULES = "packaging/compiled-modules.txt"
+# The modules of these folders go into the tools' library. A broker must not import any that are compiled.
+TOOL_FOLDERS = ("kbroker/cli/", "kbroker/client/", "kbroker/schemas/")
 # The types are checked by `make types`; here an error would only be one in a library that is not installed.
 MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
 # For this warning of -Wall, gcc reads the lines of the 47 MB of generated C again and again: for minutes.
@@ -77,16 +82,27 @@ class CompileHook(BuildHookInterface[Any]):
 
 def _compile(root: Path, modules: list[str], work: Path) -> dict[str, Path]:
     """Extensions of `modules`: where they belong in the wheel -> where they are."""
+    os.chdir(root)
+    libraries: dict[str, list[str]] = {}
+    for module in modules:
+        name = "kbroker_tools" if module.startswith(TOOL_FOLDERS) else "kbroker"
+        libraries.setdefault(name, []).append(module)
+    built: dict[str, Path] = {}
+    for name, members in libraries.items():
+        built |= _compile_library(name, members, work / name)
+    return built
+
+
+def _compile_library(name: str, modules: list[str], work: Path) -> dict[str, Path]:
     from mypyc.build import mypycify
     from setuptools import Distribution
 
-    os.chdir(root)
     extensions = mypycify(
         [*MYPY_OPTIONS, *modules],
         opt_level=os.environ.get(OPTIMIZATION_VARIABLE, "2"),
         debug_level="0",
         target_dir=str(work / "c"),
-        group_name="kbroker",
+        group_name=name,
     )
     shared = extensions[0]  # it has the code of all modules, and the other extensions only load it
     cold_header = work / "cold.h"

@@ -140,3 +140,29 @@ def test_a_compiled_yield_from_passes_an_exception_as_one_argument(compile_py, r
     done = run_python(THROWING, PYTHONPATH=os.path.commonpath([each.parent for each in built.values()]))
 
     assert ("(OSError('full'),)\n", "") == (done.stdout, done.stderr)
+
+
+LOADING = """
+import sys
+import kbroker.{}
+print(kbroker.{}.served(), *sorted(name for name in sys.modules if name.endswith("__mypyc")))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
+def test_the_broker_and_the_tools_load_only_their_own_library(compile_py, root, monkeypatch):
+    modules = ["kbroker/turn.py", "kbroker/client/bodies.py"]
+    (root / "kbroker/client").mkdir(parents=True)
+    for module in ("kbroker/__init__.py", "kbroker/client/__init__.py", *modules):
+        (root / module).write_text("def served() -> int:\n    return 1\n")
+    monkeypatch.setenv(compile_py.OPTIMIZATION_VARIABLE, "0")
+    for name, path in compile_py._compile(root, modules, root / "work").items():
+        shutil.copy(path, root / name)
+
+    loaded = [
+        run_python(LOADING.format(name, name), PYTHONPATH=str(root)).stdout
+        for name in ("turn", "client.bodies")
+    ]
+
+    assert ["1 kbroker__mypyc\n", "1 kbroker_tools__mypyc\n"] == loaded
