@@ -94,7 +94,6 @@ nav:
       - Helm chart values: reference/chart-values.md
       - Glossary: reference/glossary.md
       - Changes: repository/CHANGELOG.md
-      - Changes up to 0.10: reference/changelog-0.1-0.10.md
       - Beside Kafka:
           - Differences from Kafka: reference/differences.md
           - Not supported: not-supported.md
@@ -125,7 +124,6 @@ nav:
           - GKE: reference/gke.md
           - Resources: reference/resources.md
           - Admin port, logs and traces: reference/monitoring.md
-          - Feature levels and versions: reference/versions.md
           - Migration: reference/migration.md
           - Mirror: reference/mirror.md
       - Cluster:

@@ -39,7 +39,7 @@ _COMMAND = re.compile(
 )
 _CONSOLE_BLOCK = re.compile(r'(<div class="language-console highlight")>(.*?</div>)', re.DOTALL)
 # The search has no weight for a page, and these name every subject: they would stand before the page of the subject.
-_BACKGROUND = ("CHANGELOG", "docs/decisions/", "docs/reference/changelog", "tests/")
+_BACKGROUND = ("CHANGELOG", "docs/decisions/", "tests/")
 _NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
 
 
