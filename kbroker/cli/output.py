@@ -7,7 +7,8 @@ headings) or into JSON. Scripts rely on the pipe's positions and on the JSON key
 
 Invariants
 ----------
-- A new column is added after all existing columns of the piped output, so that their positions do not change.
+- The piped positions and JSON keys in the last release's command reference are promised to scripts, so a new column
+  goes after those columns. Changing one needs an upgrade step in the changelog, and leaves no alias or empty column.
 - Text from a cluster is escaped with `printable` or `json_text`, so that a name cannot move the cursor or fake a row.
   `text_of` escapes every cell as its last step, so neither a column's type nor its `Format` can get around that.
 """
