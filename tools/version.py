@@ -5,7 +5,8 @@ python -m tools.version 1.2.0      raise it in package, chart, docs and changelo
 python -m tools.version --amend    record the formats again: only before this version is released, or with --renamed
 python -m tools.version --notes    print its section of the changelog
 
-A new format or feature level is refused without a new minor version.
+A new format or feature level is refused without a new minor version. Raising the version also records the commit of
+the last release, from which the tests upgrade.
 """
 
 # ruff: noqa: T201 -- a command line
@@ -14,6 +15,7 @@ from __future__ import annotations
 
 import argparse
 import re
+import subprocess
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -21,6 +23,7 @@ ROOT = Path(__file__).resolve().parent.parent
 SOURCE = "kbroker/__init__.py"
 CHANGELOG = "CHANGELOG.md"
 FORMATS = "tests/released/formats.txt"
+RELEASES = "tests/faults/releases.py"
 
 _NUMBER = r"\d+\.\d+\.\d+"
 # Each file that names the version, and a pattern of the text before it.
@@ -62,11 +65,34 @@ def raise_to(version: str, root: Path = ROOT) -> None:
     changelog.write_text(changelog.read_text().replace("\n## ", f"\n## {version}\n\n*{today}*\n\n## ", 1))
 
 
+def record_last_release(commit: str, root: Path = ROOT) -> None:
+    """Make the upgrade tests start from this commit."""
+    path = root / RELEASES
+    path.write_text(re.sub(r'(?m)^LAST_RELEASE = "\w+"', f'LAST_RELEASE = "{commit}"', path.read_text()))
+
+
+def released_commit(root: Path = ROOT) -> str:
+    """Return the newest commit of `main` that the checked-out branch contains."""
+    found = subprocess.run(
+        ["git", "merge-base", "HEAD", "main"], cwd=root, capture_output=True, text=True, check=False
+    )
+    if found.returncode:
+        raise SystemExit(
+            f"The last release is unknown, because git found no branch main: {found.stderr.strip()}"
+        )
+    return found.stdout[:8]
+
+
+def previous(root: Path = ROOT) -> str:
+    """Return the version of the changelog's second section."""
+    return (root / CHANGELOG).read_text().split("\n## ")[2].split()[0]
+
+
 def amend(root: Path = ROOT, *, renamed: bool = False) -> None:
     """Record the formats of the current version again. `renamed`: only their names have changed."""
     version = current(root)
     if not renamed:
-        _check_same_formats(version, (root / CHANGELOG).read_text().split("\n## ")[2].split()[0], root)
+        _check_same_formats(version, previous(root), root)
     record_formats(root)
 
 
@@ -117,7 +143,9 @@ def main() -> None:
     parser.add_argument("--renamed", action="store_true")
     arguments = parser.parse_args()
     if arguments.version:
+        commit = released_commit()
         raise_to(arguments.version)
+        record_last_release(commit)
     elif arguments.amend:
         amend(renamed=arguments.renamed)
     print(newest_changes()[1] if arguments.notes else current())

@@ -1,33 +1,44 @@
 """The commits of earlier releases, and a cluster whose brokers run them."""
 
+import subprocess
+from pathlib import Path
+
+import pytest
+
 from kbroker.children.spawning import start_command
 from kbroker.testing import Cluster
 from tests.faults.clusters import known_to_releases
+from tests.released.against import source_of
 
-# The first version that forms a cluster. Its topics have one replica.
-FIRST_CLUSTER = "7894063"
-FIRST_REPLICATED = "062f96f"
 FIRST_RELEASE = "12eea7e"
 LAST_WITHOUT_JOURNAL = "c7b9579"
-VERSION_0_5 = "b8c787d"
 VERSION_0_9 = "955dba7a"
-VERSION_0_11 = "427a4603"
-VERSION_0_12 = "581a0119"
-VERSION_0_13 = "f48455ae"
-VERSION_0_18 = "727a56bb"
-VERSION_0_19 = "431aa605"
-VERSION_0_20 = "5cc8565b"
+VERSION_0_21 = "f79f9e67"
+VERSION_0_23_1 = "ec8d5431"  # of the oldest minor version that supports a rolling upgrade
 VERSION_0_24_1 = "d93a7c54"
-LAST_RELEASE = VERSION_0_20
+# `python -m tools.version` updates this line when it starts a new version.
+LAST_RELEASE = "d93a7c54"
 
 
 class VersionedCluster(Cluster):
     home = None  # of the version that brokers start with; None: this one
 
     def _command(self, broker, options):
-        if self.home is not None:
+        if self.home is not None and Path(self.home).name not in (
+            VERSION_0_23_1,
+            VERSION_0_24_1,
+            LAST_RELEASE,
+        ):
             options = known_to_releases(options)
         return start_command(options, temporary=self._temporary_dir, home=self.home)
+
+
+def home_of(commit):
+    """Return a folder with the commit's kbroker, or skip the test if the clone does not have that commit."""
+    try:
+        return str(source_of(commit))
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip(f"needs git and the commit {commit}: git fetch --unshallow")
 
 
 def roll(cluster, *loads):

@@ -1,7 +1,6 @@
 """The manual's pages for bad days, followed with default options. That of a deleted topic has a file of its own."""
 
 import shutil
-import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -15,11 +14,10 @@ from kbroker.testing import external
 from tests.faults.buckets import kbroker
 from tests.faults.clusters import WAIT_SECONDS, ask, eventually, metadata, partition_of, quorum, values
 from tests.faults.reader import FiledCluster, Reader, data_volumes
-from tests.released.against import source_of
+from tests.faults.releases import LAST_RELEASE, VERSION_0_9, home_of
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
-VERSION_0_9 = "955dba7a"
 NUMBERS = [b"%d" % number for number in range(100)]
 
 
@@ -265,10 +263,7 @@ def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster
 
 
 def test_an_upgrade_is_taken_back_until_the_cluster_has_used_a_new_level(filed_cluster, tmp_path):
-    try:
-        old = str(source_of(VERSION_0_9))
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {VERSION_0_9}: git fetch --unshallow")
+    old = home_of(LAST_RELEASE)
     cluster = filed_cluster(3)
     cluster.homes = {0: old, 1: old}
     create(cluster.start(), "orders", [0, 1, 2])
@@ -288,7 +283,7 @@ def test_an_upgrade_is_taken_back_until_the_cluster_has_used_a_new_level(filed_c
 
     cluster.homes = {}
     cluster.restart()
-    # The old version applies this config without knowing it.
+    # The last release supports every feature level. Version 0.9 applies this config without knowing it.
     kbroker(
         "config",
         "set",
@@ -299,7 +294,7 @@ def test_an_upgrade_is_taken_back_until_the_cluster_has_used_a_new_level(filed_c
         cluster.bootstrap_servers,
     )
     cluster.stop(2)
-    cluster.homes[2] = old
+    cluster.homes[2] = home_of(VERSION_0_9)
     reader.starts(2, "/opt/old/bin/kbroker")
     cluster.homes = {}
     reader.starts(2)

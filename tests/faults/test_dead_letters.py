@@ -1,6 +1,5 @@
 """A stock share consumer rejects records while its cluster is upgraded, and while each broker is killed in turn."""
 
-import re
 import subprocess
 import sys
 import time
@@ -9,15 +8,14 @@ import pytest
 from confluent_kafka import AcknowledgeType, KafkaException, ShareConsumer
 
 from tests.faults.clusters import eventually
-from tests.faults.releases import VERSION_0_9, VersionedCluster
-from tests.released.against import source_of
+from tests.faults.releases import LAST_RELEASE, VersionedCluster, home_of
 from tests.support.raw_share import TAKES_LETTERS
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
 RECORDS = 60  # of each round
 LIMIT_S = 90
-PAUSES = "kbroker.share.retry.backoff.ms=100"  # the last release lacks them
+PAUSES = "kbroker.share.retry.backoff.ms=100"
 OPTIONS = {
     "share.coordinator.state.topic.num.partitions": 3,
     "group.share.assignment.interval.ms": 0,
@@ -56,10 +54,7 @@ def commit(consumer):
 
 def test_every_rejected_record_has_its_letter_after_an_upgrade_and_a_kill_of_each_broker(new_cluster):
     cluster = new_cluster(3, config=OPTIONS, kind=VersionedCluster)
-    try:
-        cluster.home = str(source_of(VERSION_0_9))
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {VERSION_0_9}: git fetch --unshallow")
+    cluster.home = home_of(LAST_RELEASE)
     cluster.start().create_topic("jobs", 3)
     assert 0 == configure(cluster, "share.auto.offset.reset=earliest").returncode
     naming = "errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true"
@@ -82,7 +77,6 @@ def test_every_rejected_record_has_its_letter_after_an_upgrade_and_a_kill_of_eac
     try:
         cluster.home = None
         for broker in cluster.brokers:
-            assert re.search("Unknown group config|needs feature level", configure(cluster, PAUSES).stderr)
             reject_all(consumer, produced(f"upgrade {broker.id}"), lambda id=broker.id: cluster.restart(id))
         cluster.create_topic("dlq.jobs", 3, TAKES_LETTERS)
         assert 0 == configure(cluster, *naming, PAUSES).returncode

@@ -5,47 +5,26 @@ KBROKER_UPGRADE_FROM names the commits that are upgraded from, with spaces betwe
 
 import os
 import socket
-import subprocess
 import time
 
 import pytest
 
 from kbroker.testing.cluster import STEADY_CONFIG
-from tests.faults.clusters import alarms, eventually, in_role, partition_of
+from tests.faults.clusters import alarms, in_role
 from tests.faults.releases import (
-    FIRST_CLUSTER,
     FIRST_RELEASE,
-    FIRST_REPLICATED,
     LAST_RELEASE,
     LAST_WITHOUT_JOURNAL,
-    VERSION_0_5,
-    VERSION_0_9,
-    VERSION_0_11,
-    VERSION_0_12,
-    VERSION_0_13,
-    VERSION_0_18,
-    VERSION_0_19,
+    VERSION_0_23_1,
     VersionedCluster,
+    home_of,
     roll,
 )
 from tests.released import archives
-from tests.released.against import source_of
 from tests.released.served import Served
 from tests.support.broker_certificates import BrokerCertificates
 
-UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [
-    LAST_RELEASE,
-    pytest.param(VERSION_0_19, marks=pytest.mark.long),
-    pytest.param(VERSION_0_18, marks=pytest.mark.long),
-    pytest.param(VERSION_0_13, marks=pytest.mark.long),
-    pytest.param(VERSION_0_12, marks=pytest.mark.long),
-    pytest.param(VERSION_0_11, marks=pytest.mark.long),
-    pytest.param(VERSION_0_9, marks=pytest.mark.long),
-    pytest.param(VERSION_0_5, marks=pytest.mark.long),
-    pytest.param(FIRST_CLUSTER, marks=pytest.mark.long),
-    pytest.param(LAST_WITHOUT_JOURNAL, marks=pytest.mark.long),
-    pytest.param(FIRST_REPLICATED, marks=pytest.mark.long),
-]
+UPGRADE_FROM = os.environ.get("KBROKER_UPGRADE_FROM", "").split() or [VERSION_0_23_1, LAST_RELEASE]
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
@@ -64,20 +43,14 @@ def test_a_rolling_restart_shows_no_error_and_writes_go_on_meanwhile(cluster, lo
 
 
 @pytest.mark.parametrize("commit", UPGRADE_FROM)
-def test_a_rolling_upgrade_shows_no_error_and_ends_with_replicas(new_cluster, load_on, commit):
+def test_a_rolling_upgrade_shows_no_error_and_ends_with_a_working_failover(new_cluster, load_on, commit):
     cluster = new_cluster(3, kind=VersionedCluster, default_replication_factor=None)
-    try:
-        cluster.home = str(source_of(commit))
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {commit}: git fetch --unshallow")
-    old = load_on(cluster.start(), topic="old", replicas=1 if commit == FIRST_CLUSTER else 3)
+    cluster.home = home_of(commit)
+    old = load_on(cluster.start(), topic="old")
 
     cluster.home = None
     roll(cluster, old)
 
-    eventually(
-        lambda: len(partition_of(cluster[0], "__consumer_offsets").isr_nodes) == 3, "groups get replicas"
-    )
     assert old.check() > 0
     new = load_on(cluster, producers=["librdkafka"])
     cluster.kill(*in_role(cluster, "leader"))
@@ -85,11 +58,11 @@ def test_a_rolling_upgrade_shows_no_error_and_ends_with_replicas(new_cluster, lo
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [VERSION_0_11, LAST_RELEASE])
+@pytest.mark.parametrize("commit", [VERSION_0_23_1, LAST_RELEASE])
 def test_an_upgrade_with_the_default_sessions_fences_and_demotes_no_broker(new_cluster, load_on, commit):
     cluster = new_cluster(3, kind=VersionedCluster)
     cluster.config |= dict.fromkeys(STEADY_CONFIG)
-    cluster.home = str(source_of(commit))
+    cluster.home = home_of(commit)
     load = load_on(cluster.start(), producers=["librdkafka"])
 
     cluster.home = None
@@ -106,10 +79,7 @@ def test_an_upgrade_with_the_default_sessions_fences_and_demotes_no_broker(new_c
 @pytest.mark.parametrize("commit", [FIRST_RELEASE, LAST_WITHOUT_JOURNAL])
 def test_an_earlier_release_refuses_a_directory_with_a_journal(tmp_path, commit):
     data, _ = archives.unpack("5/journal/power-cut", tmp_path)
-    try:
-        earlier = Served(data, PYTHONPATH=str(source_of(commit)))
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {commit}: git fetch --unshallow")
+    earlier = Served(data, PYTHONPATH=home_of(commit))
 
     with (
         pytest.raises(AssertionError, match="has version 2, 1 is known: start the version that wrote it"),

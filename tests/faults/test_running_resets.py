@@ -4,7 +4,6 @@ The members send their requests by hand, so that the coordinator dies exactly wh
 partition. Stock clients pass that moment within a heartbeat.
 """
 
-import subprocess
 from uuid import uuid4
 
 import pytest
@@ -13,8 +12,7 @@ from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import consumer_protocol as cp
 from kbroker.protocol.messages.own import ResetAction, ResetOffset, ResetRunningGroupRequest, ResetState
 from tests.faults.clusters import eventually, partition_of
-from tests.faults.releases import VERSION_0_24_1, VersionedCluster
-from tests.released.against import source_of
+from tests.faults.releases import VERSION_0_24_1, VersionedCluster, home_of
 from tests.support import raw_groups
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
@@ -33,10 +31,7 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 def cluster(new_cluster):
     """Three brokers, of which only the group's coordinator has been upgraded."""
     cluster = new_cluster(3, kind=VersionedCluster)
-    try:
-        cluster.home = str(source_of(VERSION_0_24_1))
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {VERSION_0_24_1}: git fetch --unshallow")
+    cluster.home = home_of(VERSION_0_24_1)
     cluster.start().coordinator_of(NAME)
     cluster.home = None
     cluster.restart(UPGRADED)

@@ -1,26 +1,20 @@
-"""A cluster with a tiered and a switched-off topic is upgraded one broker at a time from earlier versions with tiering."""
+"""A cluster with a tiered and a switched-off topic is upgraded one broker at a time from version 0.23.1."""
 
 import json
-import subprocess
 
 import pytest
 
 from kbroker.testing import Broker
 from tests.faults.clusters import eventually, partition_of, send, values
 from tests.faults.commands import run_command
-from tests.faults.releases import VERSION_0_18, VERSION_0_20, VersionedCluster
-from tests.released.against import source_of
+from tests.faults.releases import VERSION_0_23_1, VersionedCluster, home_of
 
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1"}
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400)]
 
 
-@pytest.mark.parametrize(
-    "version, left_out_before",
-    [pytest.param(VERSION_0_18, ["off"], marks=pytest.mark.long), (VERSION_0_20, [])],
-)
-def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_path, version, left_out_before):
+def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_path):
     url, written = (tmp_path / "bucket").as_uri(), []
     cluster = new_cluster(
         3,
@@ -30,10 +24,7 @@ def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_pat
         log_retention_check_interval_ms=200,
         log_initial_task_delay_ms=100,
     )
-    try:
-        cluster.home = str(source_of(version))
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {version}: git fetch --unshallow")
+    cluster.home = home_of(VERSION_0_23_1)
     at = "-b", cluster.start().bootstrap_servers
     cluster.create_topic("tiered", 3, config=TIERED | {"local.retention.ms": "1"})
     cluster.create_topic("off", 3, config=TIERED)
@@ -74,7 +65,7 @@ def test_every_mix_of_versions_seals_and_makes_whole_points(new_cluster, tmp_pat
         cluster.restart(broker.id)
         left_out.append(write_and_back_up())
 
-    assert [left_out_before] * 3 + [[]] == left_out
+    assert [[]] * 4 == left_out
     assert written == values(cluster, "tiered", 0)
     with Broker(kbroker_restore_url=url) as restored:
         for topic in "tiered", "off":

@@ -1,14 +1,11 @@
 """Brokers come and go under `acks=all` load and transactions, and the cluster keeps its own quorum."""
 
-import subprocess
-
 import pytest
 
 from tests.faults.clusters import eventually, metadata, quorum
 from tests.faults.commands import run_command
-from tests.faults.releases import LAST_RELEASE, VersionedCluster, roll
+from tests.faults.releases import LAST_RELEASE, VersionedCluster, home_of, roll
 from tests.faults.stock_transactions import StockTransactions
-from tests.released.against import source_of
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
 
@@ -120,10 +117,7 @@ def test_writes_go_on_while_three_of_five_brokers_in_three_racks_die_in_turn(new
 
 def of_the_last_release(new_cluster, brokers):
     cluster = new_cluster(brokers, kind=VersionedCluster, **OPTIONS)
-    try:
-        cluster.home = str(source_of(LAST_RELEASE))
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and the commit {LAST_RELEASE}: git fetch --unshallow")
+    cluster.home = home_of(LAST_RELEASE)
     cluster.start()
     cluster.home = None
     return cluster

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import re
+import runpy
 import shutil
+import subprocess
+from pathlib import Path
 
 import msgspec
 import pytest
 
 from kbroker import __version__
 from kbroker.cluster import commands
+from tests.faults.releases import LAST_RELEASE, home_of
 from tools import formats, version
 
 pytestmark = pytest.mark.slow
@@ -18,7 +22,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture
 def clone(tmp_path):
     """A copy of the files that name the version."""
-    for file in (*version.MENTIONS, version.CHANGELOG):
+    for file in (*version.MENTIONS, version.CHANGELOG, version.RELEASES):
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(version.ROOT / file, tmp_path / file)
     return tmp_path
@@ -38,6 +42,27 @@ def test_formats_and_feature_level_change_only_with_the_version():
 def test_chart_docs_and_changelog_name_the_version_of_the_package():
     assert {file: {__version__} for file in version.MENTIONS} == versions_in(version.ROOT)
     assert __version__ == version.newest_changes()[0]
+
+
+def test_the_upgrade_tests_start_from_the_version_before_this_one():
+    assert version.previous() == version.current(Path(home_of(LAST_RELEASE))), (
+        f"set LAST_RELEASE in {version.RELEASES} to the commit that released {version.previous()}"
+    )
+
+
+def test_the_last_release_is_recorded_as_the_commit_of_main_and_not_of_the_branch(clone):
+    def git(*words):
+        command = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", *words]
+        return subprocess.run(command, cwd=clone, capture_output=True, text=True, check=True).stdout
+
+    git("init", "--initial-branch=main")
+    git("commit", "--allow-empty", "--no-gpg-sign", "-m", "Release")
+    git("switch", "--create", "next")
+    git("commit", "--allow-empty", "--no-gpg-sign", "-m", "Change")
+
+    version.record_last_release(version.released_commit(clone), clone)
+
+    assert git("rev-parse", "main")[:8] == runpy.run_path(clone / version.RELEASES)["LAST_RELEASE"]
 
 
 class Later(msgspec.Struct, array_like=True, tag="later"):
