@@ -43,12 +43,13 @@ def test_a_released_broker_has_every_kind_of_state_and_goes_on_with_it(end, vers
 CLUSTERS = [(end, *release) for end in ("killed", "clean") for release in RELEASES]
 
 
+@pytest.mark.parametrize("late", long_except([None, 0, 1, 2], None))
 @pytest.mark.parametrize(("end", "version", "commit"), long_except(CLUSTERS, *CLUSTERS[:3], CLUSTERS[-1]))
-def test_a_released_cluster_has_every_kind_of_state_and_goes_on_with_it(end, version, commit, tmp_path):
+def test_a_released_cluster_has_every_kind_of_state_and_goes_on_with_it(end, version, commit, late, tmp_path):
     data, expected = archives.unpack(f"{version}/cluster-{commit}-{end}", tmp_path)
     logins = expected.pop("logins")
 
-    with opened(data, len(expected["brokers"]), **SESSIONS) as (cluster, wires):
+    with opened(data, len(expected["brokers"]), late=late, **SESSIONS) as (cluster, wires):
         assert_all_is_there(expected, cluster_contents(wires), wires, cluster.bootstrap_servers)
         go_on(expected, wires)
         outcomes = [write_as(cluster, *login) for *login, _ in logins]

@@ -14,6 +14,7 @@ import pytest
 from kbroker import testing
 from tests.released import archives
 from tests.released.served import COMMAND
+from tests.released.three_brokers import started, with_late
 from tests.released.wire import LIMIT_S, Wire
 from tests.released.written import Writer
 from tests.released.written_by_three import take_snapshot
@@ -36,20 +37,16 @@ def values(cluster):
     return [each.value.decode() for each in cluster.records("plain")]
 
 
-@pytest.mark.parametrize("name", ["killed", "snapshot"])
-def test_a_cluster_of_a_release_keeps_its_changed_voters(tmp_path, name):
+@pytest.mark.parametrize(("name", "late"), with_late(["killed", "snapshot"]))
+def test_a_cluster_of_a_release_keeps_its_changed_voters(tmp_path, name, late):
     data, stored = archives.unpack(f"{FOLDER}/{name}", tmp_path)
-    cluster = testing.Cluster(4, voters=3, data_dir=data)
-    try:
-        cluster.start(*LEFT)
+    with started(testing.Cluster(4, voters=3, data_dir=data), late, LEFT) as cluster:
         assert list(LEFT) == voters(cluster[1])
         assert stored == values(cluster)
 
         cluster.kill(1)  # of the founders, one is left
 
         cluster.create_topic("later", replication_factor=2)
-    finally:
-        cluster.stop()
 
 
 def write(name, folder):

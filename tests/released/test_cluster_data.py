@@ -18,6 +18,7 @@ from tests.released import archives
 from tests.released.answers import errors_of
 from tests.released.contents import contents
 from tests.released.served import COMMAND, Served
+from tests.released.three_brokers import started, with_late
 from tests.released.wire import LIMIT_S, Wire
 
 pytestmark = [
@@ -55,11 +56,11 @@ def test_a_single_broker_of_a_release_becomes_the_first_of_three(tmp_path):
     assert "later" in grow(tmp_path)["topics"]
 
 
-@pytest.mark.parametrize("name", KEPT)
-def test_data_of_a_released_cluster_are_read_whole(name, tmp_path):
+@pytest.mark.parametrize(("name", "late"), with_late(KEPT))
+def test_data_of_a_released_cluster_are_read_whole(name, late, tmp_path):
     data, expected = archives.unpack(name, tmp_path)
 
-    with testing.Cluster(3, data_dir=data) as cluster:
+    with started(testing.Cluster(3, data_dir=data), late) as cluster:
         assert expected == read(cluster[HOLDER].bootstrap_servers)
 
 

@@ -15,7 +15,7 @@ import pytest
 from kbroker import testing
 from tests.released import archives
 from tests.released.served import COMMAND
-from tests.released.three_brokers import OPTIONS
+from tests.released.three_brokers import OPTIONS, started, with_late
 from tests.released.wire import LIMIT_S
 
 pytestmark = [
@@ -37,13 +37,13 @@ def kbroker(address, *words, stdin="", check=True):
     return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=LIMIT_S, check=check)
 
 
-@pytest.mark.parametrize("name", KEPT)
-def test_a_stored_user_reads_a_released_clusters_records_and_may_not_write(name, tmp_path):
+@pytest.mark.parametrize(("name", "late"), with_late(KEPT))
+def test_a_stored_user_reads_a_released_clusters_records_and_may_not_write(name, late, tmp_path):
     data, expected = archives.unpack(name, tmp_path)
     (tmp_path / "login").write_text(LOGIN)
     login = ("--command-config", tmp_path / "login")
 
-    with testing.Cluster(3, OPTIONS, data_dir=data) as cluster:
+    with started(testing.Cluster(3, OPTIONS, data_dir=data), late) as cluster:
         address = f"127.0.0.1:{cluster[0].port('SASL')}"
         read = kbroker(address, "consume", "orders", "--stop-at-end", *login)
         refused = kbroker(address, "produce", "orders", *login, stdin="more", check=False)

@@ -8,7 +8,7 @@ from kbroker import testing
 from tests.released import archives
 from tests.released.checks import assert_same, repeat_last_batches, write_more
 from tests.released.cluster_contents import cluster_contents
-from tests.released.three_brokers import Leaders, opened, write_as
+from tests.released.three_brokers import Leaders, opened, with_late, write_as
 
 pytestmark = [
     pytest.mark.slow,
@@ -21,12 +21,12 @@ KEPT = sorted(
 )
 
 
-@pytest.mark.parametrize("name", KEPT)
-def test_every_broker_of_a_released_cluster_has_all_its_data_and_takes_more(name, tmp_path):
+@pytest.mark.parametrize(("name", "late"), with_late(KEPT, in_ci=[("2/three/clean", 2)]))
+def test_every_broker_of_a_released_cluster_has_all_its_data_and_takes_more(name, late, tmp_path):
     data, expected = archives.unpack(name, tmp_path)
     logins = expected.pop("logins")
 
-    with opened(data) as (cluster, wires):
+    with opened(data, late=late) as (cluster, wires):
         assert_same(expected, cluster_contents(wires))
         repeat_last_batches(expected, Leaders(wires))
         write_more(expected, Leaders(wires))

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from contextlib import ExitStack, contextmanager
 
+import pytest
+
 from kbroker import testing
 from tests.released.checks import PRODUCE, WRITTEN_MS
-from tests.released.cluster_contents import partitions
+from tests.released.cluster_contents import partitions, retried
+from tests.released.contents import METADATA
 from tests.released.wire import ScramClient, Wire, batch_of
 
 OPTIONS = {
@@ -37,10 +40,43 @@ class Leaders:
         return self._wires[broker].ask(key, version, **fields)
 
 
+def with_late(cases, *, in_ci=()):
+    """Return each case with None, and with each position of a broker that starts late. Only `in_ci` are not `long`."""
+    return [
+        pytest.param(case, late, marks=() if late is None or (case, late) in in_ci else pytest.mark.long)
+        for case in cases
+        for late in (None, 0, 1, 2)
+    ]
+
+
 @contextmanager
-def opened(data, brokers=3, **options):
+def started(cluster, late, ids=None):
+    """Start the brokers, and stop them afterwards.
+
+    The broker at position `late` starts only after the others have fenced it. Until then, the cluster has its stored
+    registration, with the feature level of the release.
+    """
+    ids = ids or [each.id for each in cluster.brokers]
+    early = [id for at, id in enumerate(ids) if at != late]
+
+    def only_the_early_serve():
+        with Wire(cluster[early[0]].bootstrap_servers) as wire:
+            assert early == sorted(each.node_id for each in wire.ask(METADATA, 12, topics=[]).brokers)
+
+    try:
+        cluster.start(*early)
+        if late is not None:
+            retried(only_the_early_serve)
+            cluster.start(*ids)
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@contextmanager
+def opened(data, brokers=3, *, late=None, **options):
     cluster = testing.Cluster(brokers, OPTIONS | MECHANISMS, data_dir=data, **options)
-    with cluster, ExitStack() as stack:
+    with started(cluster, late), ExitStack() as stack:
         yield cluster, [stack.enter_context(Wire(each.bootstrap_servers)) for each in cluster.brokers]
 
 
