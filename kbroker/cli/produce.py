@@ -284,7 +284,7 @@ async def produce(
             read = await send_all(
                 producer,
                 source,
-                chunks_of(files, form),
+                chunks_of(files, form, producer.wanted_chunk_bytes),
                 lambda read: progress.show(read, producer.sent),
                 names,
             )
@@ -363,10 +363,13 @@ def refuse_conflicts(given: dict[str, Any]) -> None:
             raise click.UsageError(message)
 
 
-async def chunks_of(files: Sequence[str], form: str) -> AsyncIterator[tuple[list[bytes], int]]:
+async def chunks_of(
+    files: Sequence[str], form: str, wanted_bytes: Callable[[], int]
+) -> AsyncIterator[tuple[list[bytes], int]]:
     """Yield lists of stdin lines as they arrive, or one entire file at a time, each with its size in bytes.
 
-    `form` is the value of --input, where "whole" selects entire files.
+    `form` is the value of --input, where "whole" selects entire files. Lines that have already arrived are joined up to
+    `wanted_bytes()`.
     """
     from kbroker.cli.records.lines import read_lines, read_whole
     from kbroker.client.errors import ClientError
@@ -378,8 +381,8 @@ async def chunks_of(files: Sequence[str], form: str) -> AsyncIterator[tuple[list
                 whole = await read_whole(file.fileno())
             yield [whole], len(whole)
         if form != "whole":
-            async for lines, _ in read_lines(stdin_fd(), raw=form == "raw"):
-                yield lines, sum(map(len, lines)) + len(lines)
+            async for chunk in read_lines(stdin_fd(), raw=form == "raw", wanted_bytes=wanted_bytes):
+                yield chunk
         elif not files:
             whole = await read_whole(stdin_fd())
             yield [whole], len(whole)
@@ -422,7 +425,7 @@ def failure(producer: Producer, error: BaseException, names: Sequence[str]) -> s
     If each file is one record, the message refers to the file in `names` instead of a line number.
     """
     from kbroker.cli.fixes import say
-    from kbroker.client.producer import TOO_LARGE
+    from kbroker.client.batch_sender import TOO_LARGE
     from kbroker.errors import KafkaError
 
     error = min([error, *producer.failures()], key=lambda each: getattr(each, "line", 0))

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-MURMUR2, CRC32 = "murmur2", "crc32"
+if TYPE_CHECKING:
+    from mypy_extensions import i64
+
+MURMUR2: Final = "murmur2"
+CRC32: Final = "crc32"
 # Each hash, and the clients that use it by default.
 PARTITIONERS = {MURMUR2: "Java, kafka-python, franz-go", CRC32: "librdkafka, confluent-kafka, kcat"}
 
@@ -18,6 +22,8 @@ CRC32_KEYS_MIN = 16
 # The keys that fit only CRC32 must also outnumber those that fit only murmur2 by this factor. A few of the latter are
 # tolerated, because they are usually left from a repair with another tool.
 CRC32_LEAD_MIN = 10
+# The size of the cache from keys to partitions. murmur2 is slow in uncompiled Python, and keys often repeat.
+KEYS_KEPT_MAX: Final = 100_000
 
 
 class Evidence(NamedTuple):
@@ -51,6 +57,24 @@ class Evidence(NamedTuple):
         )
 
 
+class KeyPartitions:
+    """Maps keys to the partitions of one topic, with a cache."""
+
+    def __init__(self, partitions: int, partitioner: str) -> None:
+        self.partitioner = partitioner
+        self._partitions = partitions
+        self._by_key: dict[bytes, int] = {}
+
+    def of(self, key: bytes) -> int:
+        """Return a key's partition."""
+        found = self._by_key.get(key)
+        if found is None:
+            if len(self._by_key) >= KEYS_KEPT_MAX:
+                self._by_key.clear()
+            found = self._by_key[key] = partition_of(key, self._partitions, self.partitioner)
+        return found
+
+
 def partition_of(key: bytes, partitions: int, partitioner: str) -> int:
     """Return a key's partition. With CRC32 the empty key goes to partition 0, whereas librdkafka picks any partition."""
     return (zlib.crc32(key) if partitioner == CRC32 else murmur2(key) & 0x7FFFFFFF) % partitions
@@ -68,16 +92,19 @@ def evidence_in(placed: Iterable[tuple[bytes | None, int]], partitions: int) -> 
 
 def murmur2(data: bytes) -> int:
     """Return the hash of Java's producer (32 bits, unsigned)."""
-    length = len(data)
-    mask, mixer = 0xFFFFFFFF, 0x5BD1E995
-    value = (0x9747B28C ^ length) & mask
-    whole = length & ~3
+    mask: i64 = 0xFFFFFFFF
+    mixer: i64 = 0x5BD1E995  # below 2^31, so no product exceeds 63 bits
+    length: i64 = len(data)
+    value: i64 = (0x9747B28C ^ length) & mask
+    whole: i64 = length & ~3
     for at in range(0, whole, 4):
-        word = int.from_bytes(data[at : at + 4], "little") * mixer & mask
+        word: i64 = data[at] | data[at + 1] << 8 | data[at + 2] << 16 | data[at + 3] << 24
+        word = word * mixer & mask
         word = (word ^ word >> 24) * mixer & mask
         value = (value * mixer & mask) ^ word
-    rest = data[whole:]
-    if rest:
-        value = (value ^ int.from_bytes(rest, "little")) * mixer & mask
+    if whole < length:
+        for at in range(whole, length):
+            value ^= data[at] << 8 * (at - whole)
+        value = value * mixer & mask
     value = (value ^ value >> 13) * mixer & mask
     return value ^ value >> 15

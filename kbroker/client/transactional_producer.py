@@ -13,10 +13,12 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
 from kbroker.client.admin import Place
+from kbroker.client.batch_sender import TIMEOUT_MS, TOO_LARGE
 from kbroker.client.bodies import Body, body_of, halves
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, code_of, error_about, naming_denial
-from kbroker.client.producer import ACKS_ALL, SEQUENCE_END, TIMEOUT_MS, TOO_LARGE
+from kbroker.client.partition_queue import SEQUENCE_END
+from kbroker.client.producer import ACKS_ALL
 from kbroker.client.transactions import ONE_PHASE
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression

@@ -10,6 +10,7 @@ from math import inf
 from typing import NamedTuple, TypeVar
 
 from kbroker.client import admin
+from kbroker.client.batch_sender import TOPIC_NAMES
 from kbroker.client.bodies import body_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import connect
@@ -17,7 +18,7 @@ from kbroker.client.errors import ClientError, LoginRefused, Silent, code_of, er
 from kbroker.client.fetch_results import FetchPosition, fetch_request
 from kbroker.client.fetching import fetch
 from kbroker.client.isolation import READ_COMMITTED
-from kbroker.client.producer import ACKS_ALL, TOPIC_NAMES
+from kbroker.client.producer import ACKS_ALL
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe.logs import get_logger
 from kbroker.protocol import compression

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from kbroker.client import partitioners
-from kbroker.client.producer import ACKS_ALL, BATCH_BYTES, TOO_LARGE
+from kbroker.client.batch_sender import TOO_LARGE
+from kbroker.client.producer import ACKS_ALL, BATCH_BYTES
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,

@@ -6,10 +6,11 @@ import pytest
 
 from kbroker.bootstrap import parse_servers
 from kbroker.client import producer as producer_module
+from kbroker.client.batch_sender import RecordRefused
 from kbroker.client.bodies import body_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
-from kbroker.client.producer import Producer, RecordRefused
+from kbroker.client.producer import Producer
 from kbroker.protocol.compression import CODECS
 from kbroker.protocol.records import RecordBatch, record
 from kbroker.testing import FaultyBroker

@@ -46,7 +46,7 @@ def main(args: Sequence[str]) -> None:
     async def produce(cluster: Cluster, flags: Namespace) -> None:
         async with Producer(cluster, flags.topic, acks=acks, codec=codec, turn=random_turn()) as producer:
             _prompt()
-            chunks = chunks_of((), "raw" if flags.input == "raw" else "lines")
+            chunks = chunks_of((), "raw" if flags.input == "raw" else "lines", producer.wanted_chunk_bytes)
             await send_all(producer, _Source(producer, reader), chunks, lambda _: _prompt())
 
     run(flags, produce, properties=properties, wait_ms=flags.max_block_ms)

@@ -8,7 +8,7 @@ import os
 import select
 import threading
 from codecs import BOM_UTF8
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 
 from kbroker.cli.records.stream import Utf8
 from kbroker.client.errors import ClientError
@@ -32,8 +32,12 @@ class LineTooLong(ClientError):
         self.line = line
 
 
-async def read_lines(fd: int, *, raw: bool = False) -> AsyncIterator[tuple[list[bytes], bool]]:
-    """Yield lists of lines without their line endings, each with a flag that says whether more input is waiting.
+async def read_lines(
+    fd: int, *, raw: bool = False, wanted_bytes: Callable[[], int] = lambda: 0
+) -> AsyncIterator[tuple[list[bytes], int]]:
+    """Yield lists of lines without their line endings, each with its size in bytes, counting one for each line ending.
+
+    Chunks that have already been read are joined until they have `wanted_bytes()`. No line waits for later input.
 
     Lines may end in LF or CRLF, or in CR if the input contains no LF. The last line needs no ending. A byte-order
     mark is removed from the start of any line, because concatenated files contain several. With `raw`, lines are
@@ -42,7 +46,7 @@ async def read_lines(fd: int, *, raw: bool = False) -> AsyncIterator[tuple[list[
     text = None if raw else Utf8()
     pieces: list[bytes] = []  # the parts of the current, incomplete line
     size = number = 0
-    async for chunk, more in _read_chunks(fd):
+    async for chunk in _read_chunks(fd, wanted_bytes):
         piece = chunk if text is None else text.feed(chunk)
         pieces.append(piece)
         size += len(piece)
@@ -50,7 +54,7 @@ async def read_lines(fd: int, *, raw: bool = False) -> AsyncIterator[tuple[list[
             lines = split(b"".join(pieces), raw=raw)
             pieces = [lines.pop()]
             size, number = len(pieces[0]), number + len(lines)
-            yield lines, more
+            yield lines, _size_of(lines)
         if size > LINE_BYTES_MAX:
             raise LineTooLong(number + 1)
     if text is not None:
@@ -62,13 +66,13 @@ async def read_lines(fd: int, *, raw: bool = False) -> AsyncIterator[tuple[list[
     if not lines[-1]:
         lines.pop()  # the input is empty or ends with a line break
     if lines:
-        yield lines, False
+        yield lines, _size_of(lines)
 
 
 async def read_whole(fd: int) -> bytes:
     """Read to the end of the file. Raises OSError if the content is too large for a Produce request."""
     whole = bytearray()
-    async for chunk, _ in _read_chunks(fd):
+    async for chunk in _read_chunks(fd):
         whole += chunk
         check_size(len(whole))
     return bytes(whole)
@@ -84,15 +88,20 @@ def split(data: bytes, *, raw: bool) -> list[bytes]:
     """Split `data` into lines. The last item is the text after the final line break, and may be empty."""
     if raw:
         return data.split(b"\n")
-    if b"\r\n" in data:
+    # A search for one byte is many times faster than a search for several, so it comes first.
+    if b"\r" in data:
         data = data.replace(b"\r\n", b"\n")
     lines = data.split(b"\n")
-    if BOM_UTF8 in data:
+    if BOM_UTF8[:1] in data and BOM_UTF8 in data:
         lines = [line.removeprefix(BOM_UTF8) for line in lines]
     return lines
 
 
-async def _read_chunks(fd: int) -> AsyncIterator[tuple[bytes, bool]]:
+def _size_of(lines: list[bytes]) -> int:
+    return sum(map(len, lines)) + len(lines)
+
+
+async def _read_chunks(fd: int, wanted_bytes: Callable[[], int] = lambda: 0) -> AsyncIterator[bytes]:
     loop = asyncio.get_running_loop()
     chunks: asyncio.Queue[bytes | Exception] = asyncio.Queue()
     room = threading.Semaphore(CHUNKS_MAX)
@@ -120,14 +129,20 @@ async def _read_chunks(fd: int) -> AsyncIterator[tuple[bytes, bool]]:
 
     threading.Thread(target=read, name="stdin", daemon=True).start()
     try:
+        pieces: list[bytes] = []
         while True:
             chunk = await chunks.get()
             room.release()
-            if isinstance(chunk, Exception):
-                raise chunk
-            if not chunk:
-                return
-            yield chunk, not chunks.empty()
+            if isinstance(chunk, Exception) or not chunk:
+                break
+            pieces.append(chunk)
+            if chunks.empty() or sum(map(len, pieces)) >= wanted_bytes():
+                joined, pieces = b"".join(pieces), []
+                yield joined
+        if pieces:
+            yield b"".join(pieces)
+        if isinstance(chunk, Exception):
+            raise chunk
     finally:
         left.set()
         room.release()

@@ -69,6 +69,7 @@ class PairSource:
         producer, separator, fixed = self._producer, self._separator, self._partition
         if fixed is None and producer.partitioner is None:
             await producer.choose_partitioner()
+        keys = producer.key_partitions() if fixed is None else None
         by_partition: dict[int, tuple[list[tuple[bytes, bytes]], list[int]]]
         by_partition = defaultdict(lambda: ([], []))
         for number, line in enumerate(lines, first):
@@ -77,7 +78,7 @@ class PairSource:
                 if not line.strip():
                     continue
                 raise _without_separator(number, separator)
-            pairs, numbers = by_partition[producer.partition_of(key) if fixed is None else fixed]
+            pairs, numbers = by_partition[(fixed or 0) if keys is None else keys.of(key)]
             pairs.append((key, value))
             numbers.append(number)
         now = now_ms()

@@ -28,10 +28,11 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
+from kbroker.client.batch_sender import RecordRefused
 from kbroker.client.bodies import body_of
 from kbroker.client.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.client.errors import ClientError, Unreachable
-from kbroker.client.producer import BATCH_BYTES, Producer, RecordRefused
+from kbroker.client.producer import BATCH_BYTES, Producer
 from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import INT64_MAX, Page, status_of

@@ -150,3 +150,27 @@ def test_a_line_beyond_any_request_is_named(monkeypatch):
 
     with pytest.raises(lines.LineTooLong, match=r"^line 3 is longer than the maximum request size"):
         read_pieces(monkeypatch, [b"a\nb\nccc", b"c" * 8, b"\n"])
+
+
+async def test_waiting_chunks_are_joined_but_no_line_waits_for_later_input(monkeypatch):
+    coming, is_drained, may_end = [b"a\n", b"b\n", b"c\nunfinished"], threading.Event(), threading.Event()
+
+    def read_some(fd):
+        if coming:
+            return coming.pop(0)
+        is_drained.set()
+        may_end.wait(LIMIT_S)
+        return b""
+
+    def wanted_bytes():
+        return 1000
+
+    monkeypatch.setattr(lines, "_read_some", read_some)
+    async with aclosing(lines.read_lines(0, raw=True, wanted_bytes=wanted_bytes)) as chunks:
+        first = asyncio.ensure_future(anext(chunks))
+        await asyncio.sleep(0)  # the thread starts
+        assert is_drained.wait(LIMIT_S)  # blocks the loop, so that all three chunks are waiting
+
+        assert ([b"a", b"b", b"c"], 6) == await first
+        may_end.set()
+        assert ([b"unfinished"], 11) == await anext(chunks)
