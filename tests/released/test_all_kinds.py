@@ -1,4 +1,4 @@
-"""The first promise for brokers and clusters of three releases, with many kinds of state at once."""
+"""The second promise for brokers and clusters of three releases, with many kinds of state at once."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second promise, for pipelines: their files, flags and exit statuses of `apply`, and the output of `export`."""
+"""The first promise, for pipelines: their files, flags and exit statuses of `apply`, and the output of `export`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The first promise for clusters: a released single broker becomes a cluster, and a released cluster's data open whole.
+"""The second promise for clusters: a released single broker becomes a cluster, and a released cluster's data open whole.
 
 A release with a new format of the Raft journal leaves its data by
 python -m tests.released.test_cluster_data tests/released/data/N/cluster/killed.tar.xz

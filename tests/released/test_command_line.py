@@ -1,4 +1,4 @@
-"""The second promise, for scripts: verbs, options, columns, JSON fields and exit statuses stay (docs/cli.md of 12eea7e).
+"""The first promise, for scripts: verbs, options, columns, JSON fields and exit statuses stay (docs/cli.md of 12eea7e).
 
 A later version may print more: further fields, and further columns at the end.
 """

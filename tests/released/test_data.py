@@ -1,4 +1,4 @@
-"""The first promise: a data directory that a released version wrote opens, whole, in every later one."""
+"""The second promise: a data directory that a released version wrote opens, whole, in every later one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second promise, for test suites: `kbroker.testing` and the fixtures (docs/testing.md of 12eea7e)."""
+"""The first promise, for test suites: `kbroker.testing` and the fixtures (docs/testing.md of 12eea7e)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second promise, for pipes: what `produce` takes and `consume` prints (docs/cli.md of 12eea7e)."""
+"""The first promise, for pipes: what `produce` takes and `consume` prints (docs/cli.md of 12eea7e)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The first promise for replicas, users and ACLs: a released cluster that stored them opens whole.
+"""The second promise for replicas, users and ACLs: a released cluster that stored them opens whole.
 
 A release with a new format leaves its data by
 python -m tests.released.test_replicated_data tests/released/data/N/cluster/replicated.tar.xz

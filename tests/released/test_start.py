@@ -1,4 +1,4 @@
-"""The second promise, for whoever runs a broker: `kbroker start`, its options, configs, line on stdout and log lines."""
+"""The first promise, for whoever runs a broker: `kbroker start`, its options, configs, line on stdout and log lines."""
 
 from __future__ import annotations
 

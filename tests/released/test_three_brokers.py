@@ -1,4 +1,4 @@
-"""The first promise for all that a cluster stores: each broker and each replica of a released cluster has it."""
+"""The second promise for all that a cluster stores: each broker and each replica of a released cluster has it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The second promise, for clients: each API and version that a release advertises is still answered (tables/apis.tsv).
+"""The first promise, for clients: each API and version that a release advertises is still answered (tables/apis.tsv).
 
 What a release answered well is answered well; what it refused, a later one may do.
 """
