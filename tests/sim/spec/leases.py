@@ -1,7 +1,11 @@
-"""A model of leases and fencing among brokers whose versions or sessions differ. Rule 24 relies on it.
+"""A model of leases and fencing among brokers whose session timeouts differ. Rule 24 relies on it.
 
 One broker holds a lease, and may be silent at any time. Two others take turns as the controller, and restart with another
-version or option. Time passes in steps of 3 s. `violation` visits every state.
+option. Time passes in steps of 3 s. `violation` visits every state.
+
+No controller runs an old version (before 0.12), because such a cluster is upgraded with all brokers stopped. A lease is
+kept in its holder's memory, so it ends with that process. What outlives the stop is a cluster state without session
+timeouts, and possibly an old holder that was out of reach and still runs. That holder gets no further lease.
 """
 
 from __future__ import annotations
@@ -16,11 +20,6 @@ RULES = {
         "A controller fences a silent broker only after that timeout. For an old version it assumes its own "
         "configured value, or else the former default of 9 s."
     ),
-    "F3": (
-        "A controller fences no silent broker while a lease granted by an old version may still run, even after a "
-        "shorter renewal."
-    ),
-    "F4": "A starting broker assumes that an old version has just granted leases, and applies F3 if elected.",
     "F5": (
         "Snapshots of old versions lose the timeouts. So once the last old broker is gone, each broker's "
         "timeout is recorded again before its next lease."
@@ -54,21 +53,21 @@ class State(NamedTuple):
     standby: Process
     lease: int = 0
     wait: int = 0  # until the controller may fence
-    doubts: tuple[int, int] = (0, 0)  # until an older version's leases are over, as each of the two knows
     dropped: tuple[bool, bool] = (False, False)  # whether the state of each lacks the holder's session
-    upgrade: int = 0  # until the last older version has been gone for a session
 
 
 def violation(
-    processes: Sequence[Process], without: Collection[str] = (), later: Sequence[Process] = ()
+    holders: Sequence[Process], controllers: Sequence[Process], without: Collection[str] = ()
 ) -> State | None:
-    """Return a state in which the controller may fence a broker whose lease runs. `later` start after an upgrade."""
-    queue = [State(*each) for each in product(processes, repeat=3)]
+    """Return a state in which the controller may fence a broker whose lease runs."""
+    queue = [
+        state for each in product(holders, controllers, controllers) for state in _starts(*each, without)
+    ]
     seen = set(queue)
     for state in queue:
         if state.lease and not state.wait:
             return state
-        found = set(_steps(state, processes, without, later)) - seen
+        found = set(_steps(state, controllers, without)) - seen
         seen |= found
         queue += found
     return None
@@ -84,36 +83,38 @@ def overcounted_silence(voters: int, without: Collection[str] = ()) -> tuple[int
     return None
 
 
-def _steps(
-    state: State, processes: Sequence[Process], without: Collection[str], later: Sequence[Process]
+def _starts(
+    holder: Process, controller: Process, standby: Process, without: Collection[str]
 ) -> Iterator[State]:
-    holder, controller, standby, lease, wait, doubts, dropped, upgrade = state
-    if holder.is_old or controller.is_old or standby.is_old:
-        doubts = controller.former_session, standby.former_session
-        upgrade = holder.former_session
+    if holder.is_old:  # an old controller has granted a lease just before it stopped
+        wait = _silence_max(controller, holder, without, is_dropped=True)
+        yield State(holder, controller, standby, holder.session, wait, (True, True))
+        return
+    yield State(holder, controller, standby)
+    # after an upgrade, the standby has loaded the snapshot of an old version
+    yield State(holder, controller, standby, dropped=("F5" not in without, True))
 
-    def session_by(one: Process, rule: str) -> int:
-        if one.is_old or rule in without:
-            return one.session
-        return one.former_session if holder.is_old else holder.session
 
+def _silence_max(controller: Process, holder: Process, without: Collection[str], *, is_dropped: bool) -> int:
+    if "F2" in without:
+        return controller.session
+    return controller.former_session if is_dropped else holder.session
+
+
+def _steps(state: State, controllers: Sequence[Process], without: Collection[str]) -> Iterator[State]:
+    holder, controller, standby, lease, wait, dropped = state
     # time passes
-    left = [max(each - 1, 0) for each in (lease, wait, *doubts, upgrade)]
-    yield State(holder, controller, standby, left[0], left[1], (left[2], left[3]), dropped, left[4])
+    yield state._replace(lease=max(lease - 1, 0), wait=max(wait - 1, 0))
     # a heartbeat is answered; its link has told the session
-    is_recorded = dropped[0] and not controller.is_old and "F5" not in without
-    yield state._replace(
-        lease=max(lease, session_by(controller, "F1")),
-        wait=max(wait, session_by(controller, "F2")),
-        dropped=(False, False) if is_recorded else dropped,
-    )
+    if not holder.is_old:
+        yield state._replace(
+            lease=max(lease, (controller if "F1" in without else holder).session),
+            wait=max(wait, _silence_max(controller, holder, without, is_dropped=False)),
+            dropped=(False, False) if dropped[0] and "F5" not in without else dropped,
+        )
     # the standby is elected, and may have had no link to the holder
-    grace = 0 if standby.is_old or "F3" in without else doubts[1]
-    session = standby.former_session if dropped[1] else session_by(standby, "F2")
-    yield State(holder, standby, controller, lease, max(grace, session), doubts[::-1], dropped[::-1], upgrade)
+    silence = _silence_max(standby, holder, without, is_dropped=dropped[1])
+    yield State(holder, standby, controller, lease, silence, dropped[::-1])
     # the standby restarts
-    if standby.is_old:
-        dropped = dropped[0] or "F5" not in without, True
-    for each in (*(processes if controller in processes else ()), *(() if upgrade else later)):
-        doubt = 0 if "F4" in without else each.former_session
-        yield state._replace(standby=each, doubts=(doubts[0], doubt), dropped=dropped, upgrade=upgrade)
+    for each in controllers:
+        yield state._replace(standby=each)

@@ -5,24 +5,24 @@ import pytest
 from tests.sim.spec.leases import RULES, Process, overcounted_silence, violation
 
 MIXED_OPTIONS = [Process(False, option) for option in (None, 2, 4)]
-MIXED_VERSIONS = [[Process(True, option), Process(False, option)] for option in (None, 1, 4)]
-CLUSTERS = [MIXED_OPTIONS, *MIXED_VERSIONS]
+# Pairs of the lease's possible holders and the controllers.
+LEFT_RUNNING = [([Process(True, option)], [Process(False, option)]) for option in (None, 1, 4)]
+CLUSTERS = [(MIXED_OPTIONS, MIXED_OPTIONS), *LEFT_RUNNING]
 
 
-@pytest.mark.parametrize("processes", CLUSTERS)
-def test_a_lease_ends_before_its_broker_is_fenced(processes):
-    assert violation(processes, later=MIXED_OPTIONS) is None
+@pytest.mark.parametrize(("holders", "controllers"), CLUSTERS)
+def test_a_lease_ends_before_its_broker_is_fenced(holders, controllers):
+    assert violation(holders, controllers) is None
 
 
 @pytest.mark.parametrize("rule", sorted(RULES.keys() - {"F6"}))
 def test_without_a_rule_a_broker_is_fenced_during_its_lease(rule):
-    assert any(violation(processes, without=[rule], later=MIXED_OPTIONS) for processes in CLUSTERS)
+    assert any(violation(*cluster, without=[rule]) for cluster in CLUSTERS)
 
 
-@pytest.mark.parametrize("other_is_old", [True, False])
-def test_an_older_version_needs_the_same_option_on_all_brokers(other_is_old):
-    """It grants and fences by its own session, and tells that to no peer."""
-    assert violation([Process(True, 2), Process(other_is_old, 4)]) is not None
+def test_an_old_broker_that_was_left_running_needs_the_former_default_or_the_same_option():
+    assert violation(*LEFT_RUNNING[0], without=["F2"]) is not None
+    assert violation([Process(True, 4)], [Process(False, 2)]) is not None
 
 
 @pytest.mark.parametrize("voters", [3, 4, 5])
