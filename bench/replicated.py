@@ -18,7 +18,6 @@ from bench.clusters import NODES, WAIT_S_MAX, Cluster, running_cluster, until
 from bench.common import GB, IN_FLIGHT, MB, PARTITIONS, REQUEST_SIZE, Bench, disk_beside, put_delays
 from bench.generator import Run
 from bench.limits import limited
-from kbroker.cluster.sessions import LONG_SESSION_SECONDS
 
 # Warming for each measured round, in lengths of a round. Three JVMs that share two cores compile for minutes.
 KAFKA_WARM_ROUNDS = 24
@@ -163,7 +162,6 @@ def silence(bench: Bench, name: str) -> None:
     """Time the next acknowledged record after a leader goes silent. A round stops the controller, then another broker."""
     took = []
     with running_cluster(bench, name, fsync=True) as cluster:
-        time.sleep(LONG_SESSION_SECONDS)  # a broker that has just started fences no other for silence
         for turn in range(2 * bench.rounds):
             took.append(_silence_leader(cluster, turn))
             bench.say(f"  silence {len(took)} of {2 * bench.rounds}: {took[-1]:.1f} s")

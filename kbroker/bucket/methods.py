@@ -174,7 +174,7 @@ class AskSeals(Struct, array_like=True):
     """A request to the controller for an early backup, for example when a disk is filling. Sent only for tiered topics."""
 
     url: str
-    # The partitions whose archives seem to have lost an object. Controllers before 0.19 ignore this field.
+    # The partitions whose archives seem to have lost an object.
     suspects: list[Key] = []
 
 

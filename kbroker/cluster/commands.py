@@ -371,7 +371,7 @@ class FinishRemoval(msgspec.Struct, frozen=True, array_like=True, tag="removed")
 
 
 class RemoveOutdated(msgspec.Struct, frozen=True, array_like=True, tag="outdated"):
-    """Begin the removal of fenced brokers that run an old version. Result: None.
+    """Begin the removal of fenced brokers that run an old version. Only versions before 0.25 propose this. Result: None.
 
     Their old feature levels no longer count, and only the other brokers must support this command. A broker that has
     registered again, and so has a later epoch than its entry in `epochs`, is not affected.

@@ -37,7 +37,7 @@ class Delays(msgspec.Struct, frozen=True, array_like=True):
     network: float = 0.0
     # Whether the broker is replicating a backlog, which loads its disk and its network.
     catching_up: bool = False
-    # The throughput of the broker's recent flushes. It is 0 if unknown, as for versions before 0.14.0.
+    # The throughput of the broker's recent flushes. It is 0 if unknown.
     disk_bytes_per_second: float = 0.0
     # Whether writers are waiting for the disk, in which case `disk_bytes_per_second` is the disk's limit.
     is_saturated: bool = False
@@ -78,7 +78,7 @@ class _Path:
 
 
 class DelayMeter:
-    """Measures this broker's delays, and sends and answers pings on the PROBES channel. Older versions ignore pings."""
+    """Measures this broker's delays, and sends and answers pings on the PROBES channel."""
 
     def __init__(
         self,

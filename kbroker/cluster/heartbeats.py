@@ -39,7 +39,8 @@ class Grant(msgspec.Struct, frozen=True, array_like=True, tag=2):
     # The index of the last metadata log entry that the controller has applied.
     log_index: int = 0
     # The index of the last entry that changed a broker or a partition leader, or deleted a topic. The lease takes
-    # effect once the receiver has applied that entry. Versions before 0.14.0 wait for `log_index` instead.
+    # effect once the receiver has applied that entry. A controller before 0.14.0 sends None. Such a broker can win an
+    # election if it returns without its upgrade, and rejecting its grants would leave clients without any leader.
     leaders_index: int | None = None
 
 

@@ -68,13 +68,13 @@ class Hello(msgspec.Struct, frozen=True, tag=1):
     listener_host: str = ""
     # If `link` is False, a `cluster.peers.Purpose` (possibly a newer one).
     purpose: int = 0
-    # The history of the sender's metadata log. None if the sender has no Raft journal, or is older than 0.10.0.
+    # The history of the sender's metadata log. None if the sender has no Raft journal.
     history: History | None = None
     # The sender's data directory id, set only while it is joining with the default node.id.
     unnamed_directory: UUID | None = None
     # The configured and advertised addresses of broker `to`.
     to_addresses: tuple[tuple[str, int], ...] = ()
-    # The opener's last applied metadata log index. None if `to` is None, or if the opener is older than 0.12.0.
+    # The opener's last applied metadata log index. None if `to` is None.
     applied_index: int | None = None
     # True if the sender has a `kbroker.bucket.url`. Not sent otherwise, or if the sender is older than 0.25.0.
     has_bucket: bool | msgspec.UnsetType = msgspec.UNSET

@@ -53,10 +53,9 @@ RESTART: Final = 3
 # The payload is the producer state below `offset`. This is sent only in response to WANTS_PRODUCERS.
 PRODUCERS: Final = 4
 
-# The fetch number that marks a PROGRESS or PART as a lag query or report. Versions before 0.20.0 ignore it, as they do any
-# unknown number.
+# The fetch number that marks a PROGRESS or PART as a lag query or report.
 # - PROGRESS: the flag asks for a slowdown. The flushed end is the follower's disk speed in bytes/s, and the log start
-#   is 1 if its lag is stuck. Versions before 0.21.0 send 0 in these two fields, and ignore them.
+#   is 1 if its lag is stuck.
 # - PART: `offset` is the follower's lag in bytes. The high watermark is 1 while producers are slowed for that follower.
 LAG: Final = -1
 

@@ -67,7 +67,7 @@ CreateTopic = Callable[[str, dict[str, str], Done], None]
 # Sends requests to a share coordinator, each paired with its partition number in `__share_group_state`.
 ASK_STATES = Method(4, list[tuple[int, StateRequest]], list[StateAnswer])
 # Asks a group coordinator whether the group was ever assigned a partition. If so, the response has no error and contains
-# the initial state for the share partition. Brokers older than 0.10.0 send no state.
+# the initial state for the share partition.
 ASK_ASSIGNED = Method(5, ShareKey, StateAnswer)
 # Asks a leader for the high watermarks of partitions, given as (topic id, partition). An unknown value is -1.
 ASK_ENDS = Method(6, list[tuple[bytes, int]], list[int])

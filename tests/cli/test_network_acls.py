@@ -1,12 +1,10 @@
 """The command line and ACLs for networks, also on a cluster that stores and ignores them."""
 
 import json
-from uuid import UUID
 
 import pytest
 
-from kbroker.cluster import features
-from kbroker.cluster.commands import AlterAcls, RegisterBroker
+from kbroker.cluster.commands import AlterAcls
 from kbroker.provisioning.definitions import Definitions, encode
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, allow, deny
@@ -29,9 +27,10 @@ def store(broker, command):
 
 
 @pytest.fixture
-def older(broker):
-    level = features.NETWORK_ACLS - 1
-    store(broker, RegisterBroker(7, UUID(int=7), UUID(int=7), [], feature_level=level, fenced=True))
+def older(monkeypatch):
+    """Make the tools take the broker for a Kafka version that ignores networks."""
+    monkeypatch.setattr("kbroker.client.acls.OWN_FEATURE", "unknown")
+    monkeypatch.setattr("kbroker.client.acls.KAFKA_MATCHES_FROM", 1000)
 
 
 def test_a_network_is_allowed_denied_and_removed_in_any_spelling(cli):

@@ -1,5 +1,6 @@
 """Fenced brokers, feature levels and installed snapshots in `ClusterState`; the controller's sessions."""
 
+from contextlib import nullcontext
 from uuid import UUID
 
 import pytest
@@ -7,7 +8,6 @@ import pytest
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.controller.fencing import Fencing
-from kbroker.cluster.placement import place_in
 from kbroker.cluster.sessions import Sessions
 from kbroker.cluster.state import ClusterState
 from kbroker.config import ConfigOp, ResourceType, Settings
@@ -52,19 +52,23 @@ def test_only_a_fenced_broker_is_unregistered():
     assert ErrorCode.BROKER_ID_NOT_REGISTERED == scene.apply(c.UnregisterBroker(1)).code
 
 
-def test_one_broker_of_a_lower_level_keeps_replicas_from_all_even_while_it_is_fenced():
+@pytest.mark.parametrize(
+    ("stored", "needed", "is_allowed"),
+    [
+        (features.LEVEL, features.LEVEL + 1, False),
+        (features.CLUSTER, features.OLDEST_ROLLING_LEVEL, True),
+        (features.TRANSACTIONS - 1, features.TRANSACTIONS, False),
+        (features.SHARE_GROUPS - 1, features.SHARE_GROUPS, False),
+    ],
+)
+def test_a_fenced_broker_holds_back_only_new_levels_transactions_and_share_groups(stored, needed, is_allowed):
     scene = Scene((1,))
-    for id, level in enumerate([features.REPLICATION, features.CLUSTER, features.REPLICATION]):
+    for id, level in enumerate([needed, stored, needed]):
         scene.restart(id, feature_level=level)
     scene.fence(1)
-    replicated = c.CreateTopics([c.NewTopic("r", UUID(int=2), [(0, 2)])])
 
-    with pytest.raises(KafkaError, match="unregister broker 1 first"):
-        features.check(replicated, scene.state.brokers.values())
-    with pytest.raises(KafkaError, match="one replica"):
-        place_in(scene.state, partitions=1, replication_factor=2, start=0)
-    scene.register(1, feature_level=features.REPLICATION)
-    assert [(0, 2)] == place_in(scene.state, partitions=1, replication_factor=2, start=0)
+    with nullcontext() if is_allowed else pytest.raises(KafkaError, match="unregister broker 1 first"):
+        features.check(c.UseLevel(needed), scene.state.brokers.values())
 
 
 def test_the_first_config_of_a_level_follows_a_command_that_older_versions_understand():
@@ -107,7 +111,7 @@ def test_an_installed_snapshot_names_all_that_differs():
 
 def test_time_in_which_the_controller_did_not_run_is_no_silence_of_the_brokers():
     scene = Scene((0,), brokers=1)
-    controller = Fencing(scene.state, Sessions(scene.state, Settings({}), 0), tick_seconds=0.5, now=0)
+    controller = Fencing(scene.state, Sessions(scene.state, Settings({})), tick_seconds=0.5, now=0)
 
     controller.tick(3600)
     assert controller.decide({}) is None
@@ -118,7 +122,7 @@ def test_time_in_which_the_controller_did_not_run_is_no_silence_of_the_brokers()
 
 def test_heartbeats_of_a_broker_that_recovers_its_logs_do_not_unfence_it():
     scene = Scene((0,))
-    controller = Fencing(scene.state, Sessions(scene.state, Settings({}), 0), tick_seconds=0.5, now=0)
+    controller = Fencing(scene.state, Sessions(scene.state, Settings({})), tick_seconds=0.5, now=0)
     controller.heard(0, scene.epoch(0), ready=True)
     scene.register(0)
 
@@ -130,7 +134,7 @@ def test_after_an_upgrade_a_lease_waits_until_its_session_is_recorded_again():
     scene = Scene((0,))
     scene.restart(2, feature_level=features.SESSIONS - 1)
     scene.restart(2)
-    sessions = Sessions(scene.state, Settings({}), 0)
+    sessions = Sessions(scene.state, Settings({}))
     sessions.told(1, 20_000)
     controller = Fencing(scene.state, sessions, tick_seconds=0.5, now=0)
     assert not controller.heard(1, scene.epoch(1), ready=True)
@@ -138,33 +142,32 @@ def test_after_an_upgrade_a_lease_waits_until_its_session_is_recorded_again():
     scene.apply(controller.decide({}).command)
 
     assert controller.heard(1, scene.epoch(1), ready=True)
-    assert 20 == Sessions(scene.state, Settings({}), 0).silence_seconds_max(scene.state.brokers[1])
+    assert 20 == Sessions(scene.state, Settings({})).silence_seconds_max(scene.state.brokers[1])
 
 
-@pytest.mark.parametrize(("upgraded_at", "fenced_at"), [(None, 109.5), (98, 107.5), (50, 104)])
-def test_a_new_controller_outwaits_the_leases_of_an_older_version(upgraded_at, fenced_at):
+@pytest.mark.parametrize(("level", "session_ms", "fenced_at"), [(features.LEVEL, 3000, 104), (1, 0, 110)])
+def test_a_new_controller_waits_9_seconds_only_for_a_registration_without_a_session(
+    level, session_ms, fenced_at
+):
     scene = Scene((0,))
-    scene.restart(2, feature_level=features.SESSIONS - 1)
-    sessions = Sessions(scene.state, Settings({}), 0)
-    assert [3, 3, 9] == [sessions.lease_seconds(each) for each in scene.state.brokers.values()]
-    if upgraded_at:
-        scene.restart(2)
-        for id in 0, 1:  # as the controller of that time does
-            scene.apply(c.UnfenceBroker(id, scene.epoch(id), session_ms=3000))
-        sessions.brokers_changed(upgraded_at)
-    controller, now = Fencing(scene.state, sessions, tick_seconds=0.5, now=100), 100
-    controller.heard(0, scene.epoch(0), ready=True)
+    scene.restart(2, feature_level=level, session_ms=session_ms)
+    controller, now = (
+        Fencing(scene.state, Sessions(scene.state, Settings({})), tick_seconds=0.5, now=100),
+        100,
+    )
 
     while controller.decide({}) is None and now < 200:
+        for id in 0, 1:
+            controller.heard(id, scene.epoch(id), ready=True)
         controller.tick(now := now + 0.5)
 
-    assert fenced_at == now
+    assert (fenced_at, c.FenceBroker(2, scene.epoch(2))) == (now, controller.decide({}).command)
 
 
 @pytest.mark.parametrize(("silence", "fenced_at"), [(0, 103.25), (1.5, 101.75), (2.9, 101.5), (3, 103.5)])
 def test_a_former_controller_keeps_a_third_of_its_session_and_all_of_it_after_an_outage(silence, fenced_at):
     scene = Scene((0,))
-    sessions = Sessions(scene.state, Settings({}), 0)
+    sessions = Sessions(scene.state, Settings({}))
     controller, now = Fencing(scene.state, sessions, tick_seconds=0.25, now=100), 100
     controller.count_earlier_silence(2, silence)
 

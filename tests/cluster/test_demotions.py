@@ -3,7 +3,6 @@
 import pytest
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import features
 from kbroker.cluster.catch_up import STALLED_SECONDS, CatchUp
 from kbroker.cluster.controller.demotions import FORGIVEN_SECONDS, Demotions
 from kbroker.cluster.delays import Delays
@@ -80,13 +79,6 @@ def test_the_option_ends_a_demotion_and_allows_no_other():
     assert [0] == Controller(scene).hear(SLOW, WELL, WELL)
 
     assert [] == Controller(scene, {"kbroker.demotion.enable": "false"}).hear(SLOW, WELL, WELL)
-
-
-def test_no_broker_is_demoted_beside_an_older_version():
-    scene = Scene((0,))
-    scene.restart(2, feature_level=features.DEMOTIONS - 1)
-
-    assert [] == Controller(scene).hear(SLOW, WELL, WELL)
 
 
 def test_a_demoted_broker_keeps_what_no_other_in_sync_replica_can_lead():

@@ -3,7 +3,6 @@
 import pytest
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import features
 from kbroker.cluster.upkeep import Upkeep
 from kbroker.cluster.voters import Voters
 from kbroker.config import Settings
@@ -37,13 +36,6 @@ def leader_after(scene, unreached, *, full=(), silent=()):
 )
 def test_a_leader_is_replaced_only_by_a_member_that_can_serve(unreached, others, leader):
     assert leader == leader_after(Scene(ALL), unreached, **others)
-
-
-def test_no_hand_over_is_proposed_while_a_broker_could_not_apply_it():
-    scene = Scene(ALL)
-    scene.restart(2, feature_level=features.DAMAGED_LOGS)
-
-    assert 0 == leader_after(scene, {1: [0], 2: [0]})
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,6 @@
 import pytest
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import features
 from kbroker.cluster.upkeep import Upkeep
 from kbroker.cluster.voters import Voters
 from kbroker.config import ConfigOp, Settings
@@ -18,12 +17,12 @@ def next_command(scene):
     return (decision := upkeep.decide(0)) and decision.command
 
 
-def without_members(ends, level=features.LEVEL):
+def without_members(ends):
     """All replicas have left the ISR. Those of `ends` run and have reported; the others are down."""
     scene = Scene((0, 1, 2), configs={"unclean.leader.election.enable": "true"})
     scene.fence(0, 1, 2)
     for id in range(3):
-        scene.register(id, directory=1, feature_level=level)
+        scene.register(id, directory=1)
     for id, end in ends.items():
         scene.unfence(id)
         report = c.ReplicaReport(TOPIC_ID, 0, c.Finding.OFFERED, scene.partition.leader_epoch, end)
@@ -31,7 +30,6 @@ def without_members(ends, level=features.LEVEL):
     return scene
 
 
-@pytest.mark.parametrize("level", [features.REPAIR, features.LEVEL])
 @pytest.mark.parametrize(
     "ends, leader",
     [
@@ -43,11 +41,10 @@ def without_members(ends, level=features.LEVEL):
         ({0: 0, 1: 0, 2: 0}, 0),
     ],
 )
-def test_an_automatic_election_takes_an_empty_replica_only_if_all_are_empty(ends, leader, level):
-    scene = without_members(ends, level)
+def test_an_automatic_election_takes_an_empty_replica_only_if_all_are_empty(ends, leader):
+    scene = without_members(ends)
 
     if command := next_command(scene):
-        assert features.level_of(command) <= level
         scene.apply(command)
 
     assert leader == scene.partition.leader

@@ -47,7 +47,7 @@ def test_the_first_use_creates_the_topic_and_the_second_proposes_nothing(house, 
     assert ([None], entries) == (require(gate, level), house.log.status.index)
 
 
-@pytest.mark.parametrize("level", [level for level in features.FIRST_USES if level > features.CLUSTER])
+@pytest.mark.parametrize("level", [features.TRANSACTIONS, features.SHARE_GROUPS])
 def test_an_older_broker_is_named_and_nothing_is_proposed(house, level):
     register(house, 7, level - 1)
     entries = house.log.status.index
@@ -56,6 +56,15 @@ def test_an_older_broker_is_named_and_nothing_is_proposed(house, level):
 
     assert (ErrorCode.UNSUPPORTED_VERSION, entries) == (error.code, house.log.status.index)
     assert "Upgrade or unregister broker 7" in error.message
+
+
+def test_a_higher_level_in_use_does_not_allow_share_groups_next_to_an_old_registration(house):
+    register(house, 7, features.SHARE_GROUPS - 1)
+    gate = house.services.gate
+
+    assert [None] == require(gate, features.STREAMS_GROUPS)
+
+    assert [True, False] == [gate.allows(features.CONSUMER_GROUPS), gate.allows(features.SHARE_GROUPS)]
 
 
 def test_an_internal_topic_gets_no_replica_on_a_broker_that_is_being_removed(house):

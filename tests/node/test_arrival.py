@@ -9,7 +9,6 @@ from collections import defaultdict
 from itertools import product
 from pathlib import Path
 
-from kbroker.cluster import features
 from kbroker.node.arrival import Facts, Former, Kind, decide
 from kbroker.storage.identity import UNKNOWN_EPOCH
 
@@ -32,16 +31,12 @@ ENDINGS = {
     "clean stop in a later epoch": EPOCH + 1,
 }
 LOGS = {"whole": (False, False), "removed": (True, False), "older": (False, True), "both": (True, True)}
-# The feature level before and after the registration.
-LEVELS = {"4": (4, 4), "4→5": (4, features.REPAIR), "5": (features.REPAIR, features.REPAIR)}
 RESTORES = {"no": False, "yes": True}
 
 
-def outcome(cluster, ending, log, level, restore):
-    before, after = LEVELS[level]
-    arrival = decide(Facts(ENDINGS[ending], *CLUSTERS[cluster], *LOGS[log], before))
-    report = arrival.report(feature_level=after, restored=RESTORES[restore])
-    return f"{arrival.kind.value}, {'registers unclean, ' * (not arrival.registers_clean)}{report.value}"
+def outcome(cluster, ending, log, restore):
+    arrival = decide(Facts(ENDINGS[ending], *CLUSTERS[cluster], *LOGS[log]))
+    return f"{arrival.kind.value}, {arrival.report(restored=RESTORES[restore]).value}"
 
 
 def table():
@@ -50,7 +45,7 @@ def table():
     for cluster, ending in product(CLUSTERS, ENDINGS):
         lines.append(f"{cluster}; {ending}")
         cases = defaultdict(list)
-        for case in product(LOGS, LEVELS, RESTORES):
+        for case in product(LOGS, RESTORES):
             cases[outcome(cluster, ending, *case)].append(case)
         lines += [f"    {told}: {_described(each)}" for told, each in cases.items()]
     return "\n".join(lines) + "\n"
@@ -58,11 +53,8 @@ def table():
 
 def _described(cases):
     columns = [list(dict.fromkeys(column)) for column in zip(*cases, strict=True)]
-    if len(list(product(*columns))) != len(cases):
-        first = columns[1][0]
-        parts = [each for each in cases if each[1] == first], [each for each in cases if each[1] != first]
-        return "; or ".join(map(_described, parts))
-    named = zip(("log", "level", "restore"), (LOGS, LEVELS, RESTORES), columns, strict=True)
+    assert len(list(product(*columns))) == len(cases)
+    named = zip(("log", "restore"), (LOGS, RESTORES), columns, strict=True)
     return (
         ", ".join(f"{name} {'/'.join(some)}" for name, all, some in named if len(some) < len(all)) or "always"
     )
@@ -76,7 +68,7 @@ def kinds_with(**doubt):
     """Return the combinations whose kind a further fact changes, by their new kind."""
     changed = defaultdict(set)
     for cluster, ending, log in product(CLUSTERS, ENDINGS, LOGS):
-        facts = Facts(ENDINGS[ending], *CLUSTERS[cluster], *LOGS[log], features.REPAIR)
+        facts = Facts(ENDINGS[ending], *CLUSTERS[cluster], *LOGS[log])
         if (kind := decide(facts._replace(**doubt)).kind) is not decide(facts).kind:
             changed[kind].add((cluster, ending, log))
     return changed

@@ -23,7 +23,7 @@ NEW_GROUPS = (
 
 @pytest.fixture
 def house():
-    return InMemoryBroker()
+    return InMemoryBroker({"group.coordinator.rebalance.protocols": "classic"})
 
 
 @pytest.mark.parametrize(

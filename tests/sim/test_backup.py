@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from kbroker.bucket import layout, participant, planner, runner, sender, sweep
 from kbroker.bucket.methods import Stage
 from kbroker.bucket.points import read_point
-from kbroker.cluster import features
 from kbroker.cluster.commands import ElectUncleanly, SweepPoints
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.errors import StartError
@@ -727,24 +726,6 @@ def test_a_broker_for_which_the_url_names_another_place_is_named():
         sim.run(3)
 
         assert "broker 3 writes to another place than broker" in point_in(sim.store.objects).summary.flaw
-
-
-def test_the_backup_begins_when_the_last_broker_knows_its_feature_level():
-    with SimCluster(4, voters=3, options=OPTIONS) as sim:
-        sim.store.faults["down"] = 1
-        sim.start(*sim.others(sim[3]))
-        with patch.object(features, "LEVEL", features.BACKUP - 1):
-            sim.start(sim[3])
-        sim.store.faults.clear()
-        sim.store.requests.clear()
-        sim.run(3)
-        assert [] == sim.store.requests
-        assert "Upgrade or unregister broker 3" in status(sim).problem
-
-        sim.stop(sim[3])
-        sim.start(sim[3])
-
-        assert features.BACKUP == saved(sim).state.level_in_use
 
 
 # -- twins

@@ -1,12 +1,9 @@
 """Restore points that a client asks for."""
 
-from unittest.mock import patch
-
 import pytest
 
 from kbroker.bucket import layout
-from kbroker.cluster import features
-from kbroker.errors import ErrorCode, KafkaError
+from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.own import CreateRestorePointRequest
 from tests.sim.backups import OPTIONS, RARELY, ask, backed_up, saved, write
 from tests.sim.checks.points import Saved, point_numbers
@@ -139,16 +136,6 @@ def test_a_controller_that_is_replaced_sends_its_client_to_the_next():
         assert ErrorCode.NOT_CONTROLLER == ask(sim, former).error_code
         sim.store.request_seconds = 0.1
         assert ask(sim).point
-
-
-def test_a_broker_of_an_earlier_version_is_named_and_not_called():
-    with SimCluster(4, voters=3, options=OPTIONS) as sim:
-        sim.start(*sim.others(sim[3]))
-        with patch.object(features, "LEVEL", features.POINTS_ON_DEMAND - 1):
-            sim.start(sim[3])
-
-        with pytest.raises(KafkaError, match="Upgrade or unregister broker 3"):
-            sim.wait(sim.client.ask_controller(CreateRestorePointRequest(timeout_ms=5000)))
 
 
 def drop_uploads(sim, writer):

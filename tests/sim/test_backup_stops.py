@@ -1,10 +1,7 @@
 """The last restore point of brokers that stop in good order."""
 
-from unittest.mock import patch
-
 import pytest
 
-from kbroker.cluster import features
 from tests.sim.backups import OPTIONS, RARELY, SWEEPING, ask, backed_up, saved, write
 from tests.sim.checks.points import Saved, point_in, point_numbers
 from tests.sim.cluster import SimCluster
@@ -315,12 +312,3 @@ def test_a_broker_does_not_wait_for_the_prefix_of_another_cluster():
 
         assert seconds_of_stop(sim, sim[1]) < 1
         assert "is used by cluster" in sim[1].lines(WITHOUT)[0]
-
-
-def test_no_broker_reports_to_a_controller_of_an_earlier_version():
-    with patch.object(features, "LEVEL", features.POINTS_ON_DEMAND - 1), backed_up(3, replicas=[[0]]) as sim:
-        saved(sim)
-
-        sim.stop(sim[0])
-
-        assert "the controller runs an earlier version" in sim[0].lines(WITHOUT)[0]

@@ -5,8 +5,6 @@ from unittest.mock import patch
 
 import pytest
 
-from kbroker.replication.follower import fetcher
-from kbroker.replication.frames import pack_progress
 from kbroker.replication.leader.slowdown import Slowdown
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.cluster import SimCluster
@@ -136,19 +134,6 @@ def test_a_follower_catches_up_beside_one_producer_that_fills_the_disks_with_lit
     assert 0.7 * before <= flood.batches_in(18) < 0.9 * before
     sim.until(flood.is_in_sync, 30)
     assert ([], []) == (warnings_of(sim[2]), flood.logged("slow broker demoted"))
-
-
-@each_load
-def test_a_follower_of_an_older_version_slows_only_saturated_leaders(sim, load):
-    flood = flood_of(sim, LOADS[load])
-
-    with patch.object(
-        fetcher, "pack_progress", lambda number, _, __, flag: pack_progress(number, 0, 0, flag)
-    ):
-        fall_behind(sim, sim[2], 6, restarts=True)
-        sim.until(lambda: flood.logged(SLOWED, "this broker does not catch up"), 60)
-
-    assert (load == "much in flight") == bool(flood.logged(SLOWED))
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,9 @@
-"""Groups of the consumer protocol in a cluster: failovers, and brokers of an older version."""
-
-from unittest.mock import patch
+"""Groups of the consumer protocol in a cluster: failovers, and old registrations."""
 
 import pytest
 
 from kbroker.cluster import features
 from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.errors import ErrorCode as E
-from kbroker.errors import StartError
 from kbroker.groups.consumer import records
 from kbroker.groups.consumer.member import Profile
 from kbroker.protocol.messages import consumer_groups as cg
@@ -15,6 +11,7 @@ from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from tests.sim.checks.holders import HolderCheck, places_of
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.cluster import SimCluster
+from tests.sim.old_registrations import leave_behind
 from tests.sim.replicated import place
 
 JOIN = {"rebalance_timeout_ms": 60_000, "subscribed_topic_names": ["t"], "topic_partitions": []}
@@ -30,43 +27,17 @@ def send(sim, request):
     return sim.wait(sim.client.call(request, route=lambda: sim.client.coordinator("g")))
 
 
-def start_older(sim, broker):
-    with patch.object(features, "LEVEL", features.CONSUMER_GROUPS - 1):
-        sim.start(broker)
-
-
 def group_version(sim):
     request = ApiVersionsRequest(client_software_name="a", client_software_version="1")
     found = sim.wait(sim.client.ask(sim[0], request)).finalized_features
     return {each.name: each.max_version_level for each in found}.get("group.version")
 
 
-def test_no_new_record_is_written_while_an_older_broker_is_registered(sim):
-    sim.stop(sim[2])
-    start_older(sim, sim[2])
-    sim.run(0.5)
-    coordinator = sim.wait(sim.client.retry(lambda: sim.client.coordinator("g")))
+def test_a_group_forms_while_a_broker_with_an_old_registration_is_missing(sim):
+    sim.wait(sim.client.retry(lambda: sim.client.coordinator("g")))
+    leave_behind(sim, 2, features.CLUSTER)
 
-    refused = sim.wait(sim.client.ask(coordinator, heartbeat("a")))
-
-    assert (E.UNSUPPORTED_VERSION, None) == (refused.error_code, group_version(sim))
-    assert "Upgrade or unregister broker 2" in refused.error_message
-    assert not any(
-        each.log.end for one in sim.brokers for each in one.node.partitions if each.tp.topic == GROUPS_TOPIC
-    )
-
-    sim.stop(sim[2])
-    sim.start()
-    sim.run(0.5)
     assert (1, 2) == (group_version(sim), send(sim, heartbeat("a")).member_epoch)
-
-
-def test_an_older_broker_cannot_return_after_the_first_consumer_group(sim):
-    send(sim, heartbeat("a"))
-    sim.stop(sim[2])
-
-    with pytest.raises(StartError, match="the cluster uses feature level 8"):
-        start_older(sim, sim[2])
 
 
 def taken_over(sim):
@@ -82,22 +53,18 @@ def taken_over(sim):
     return state_log.partition.log
 
 
-@pytest.mark.parametrize("older_returns", [False, True])
-def test_a_group_from_kafkas_log_writes_no_record_before_its_level_is_in_use(older_returns):
+def test_a_group_from_kafkas_log_writes_no_record_before_its_level_is_in_use():
     options = {"group.consumer.session.timeout.ms": "8000", "offsets.topic.num.partitions": "1"}
     with SimCluster(4, voters=3, options=options) as sim:
         sim.start()
         sim.wait(sim.client.retry(lambda: sim.client.coordinator("g")))
         place(sim, GROUPS_TOPIC, [0, 1, 2])
         log = taken_over(sim)
-        if older_returns:
-            sim.stop(sim[3])
-            start_older(sim, sim[3])
 
         sim.until(lambda: sim[0].node.services.groups.describe("g").state == "Empty" or log.end > 1)
 
         is_in_use = sim[0].state.level_in_use >= features.CONSUMER_GROUPS
-        assert (not older_returns, not older_returns) == (log.end > 1, is_in_use)
+        assert (True, True) == (log.end > 1, is_in_use)
 
 
 @pytest.mark.parametrize("seconds", [0.0005, 0.002, 0.005, 0.05])

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from random import Random
-from unittest.mock import patch
 
 import pytest
 
-from kbroker.cluster import features
 from kbroker.cluster.names import SHARE_STATE_TOPIC
 from kbroker.errors import ErrorCode as E
-from kbroker.errors import StartError
-from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.own import DescribeDeadLettersRequest
 from kbroker.share.dead_letters import copier
 from tests.sim.cluster import SimCluster
@@ -136,35 +132,3 @@ def test_a_leader_that_cannot_store_a_rejection_writes_no_letter(scene):
     sim.heal()
     sim.run(10)
     assert [] == sim.wait(sim.client.read("dlq.t"))
-
-
-def test_a_group_gets_a_dead_letter_topic_only_after_a_rolling_upgrade_and_then_keeps_older_brokers_out(
-    scene,
-):
-    sim, older = scene.sim, patch.object(features, "LEVEL", features.DEAD_LETTERS - 1)
-
-    def share_version():
-        request = ApiVersionsRequest(client_software_name="a", client_software_version="1")
-        told = sim.wait(sim.client.ask(sim[0], request))
-        [level] = [each.max_version_level for each in told.finalized_features if each.name == "share.version"]
-        return level, told.finalized_features_epoch
-
-    sim.stop(sim[2])
-    with older:
-        sim.start(sim[2])
-    sim.run(0.5)
-    [refusal] = sim.wait(sim.client.ask(sim[0], NAMING)).responses
-    level, epoch = share_version()
-    assert (E.UNSUPPORTED_VERSION, 1) == (refusal.error_code, level)
-    assert "Upgrade or unregister broker 2" in refusal.error_message
-
-    sim.stop(sim[2])
-    sim.start(sim[2])
-    with_topic(scene)
-
-    assert (2, True) == (share_version()[0], share_version()[1] > epoch)
-    assert E.NONE == scene.acknowledge(scene.anne, VERDICTS)
-    assert [0, 2, 3] == letters(scene)
-    sim.stop(sim[2])
-    with older, pytest.raises(StartError, match=f"level {features.DEAD_LETTERS}"):
-        sim.start(sim[2])

@@ -9,7 +9,6 @@ from kbroker.cluster import features
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.parts import brokers
 from kbroker.cluster.raft.leader_silence import LeaderSilence
-from kbroker.cluster.sessions import LONG_SESSION_SECONDS
 from kbroker.errors import KafkaError
 from tests.sim.cluster import SimCluster
 
@@ -20,7 +19,7 @@ def victim(sim, role):
     """Return a broker of this role, which leads the topic t, and another broker."""
     broker = sim.controller() if role == "controller" else sim.others(sim.controller())[0]
     sim.wait(sim.client.create_topic("t", replicas=[[broker.id]]))
-    sim.run(LONG_SESSION_SECONDS)  # rule F4
+    sim.run(1)
     return broker, sim.others(broker)[0]
 
 
@@ -65,6 +64,18 @@ def test_an_election_adds_nothing_to_the_session_of_a_silent_broker(sim, role):
     sim.run(1)
 
     assert broker.id not in other.state.unfenced
+
+
+def test_a_controller_that_has_just_started_fences_a_silent_broker_after_its_session():
+    with SimCluster(3) as sim:
+        sim.start()
+        controller = sim.controller()
+        silent = sim.others(controller)[0]
+
+        silent.pause()
+        sim.run(SESSION_SECONDS + 1)
+
+        assert silent.id not in controller.state.unfenced
 
 
 @pytest.mark.parametrize("counts_votes", [True, False])

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from kbroker.cluster.unclean import unclean_election
+from kbroker.cluster.commands import ElectUncleanly
 from kbroker.errors import ErrorCode
 from kbroker.replication.follower.role import (
     BACKING_OFF,
@@ -41,7 +41,7 @@ def after_an_unclean_election(sim):
     sim.start(sim[1])
     sim.until(lambda: view(sim).leader < 0)
     state = sim[1].state
-    sim.propose(sim[1], unclean_election(state, [(state.topics["t"].id, 0)], automatic=False))
+    sim.propose(sim[1], ElectUncleanly([(state.topics["t"].id, 0)], automatic=False))
     write(sim, b"next")
     sim[0].start()
     return sim[0]

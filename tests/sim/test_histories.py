@@ -1,14 +1,10 @@
 """Brokers of two histories meet, after a recovery, a restore or a second founding. The rules are in spec/lineage.py."""
 
 import re
-from contextlib import ExitStack
-from unittest.mock import patch
 
 import pytest
-from msgspec.structs import replace
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.errors import KafkaError, StartError
@@ -60,11 +56,10 @@ def others_of(sim, broker):
 def apart():
     """Brokers 0 and 1 were given up, and serve out of reach. Broker 2 was recovered, and machines 3 and 4 have their ids.
 
-    The cluster was founded at feature level 13. Each side has acknowledged a record at offset 1.
+    Each side has acknowledged a record at offset 1.
     """
     with SimCluster(3) as sim:
-        with patch.object(features, "LEVEL", features.KAFKA_4_4):
-            begin(sim)
+        begin(sim)
         new = [sim[2], in_place_of(sim, 0, sim[2]), in_place_of(sim, 1, sim[2])]
         sim[2].kill()
         sim.isolate(*new)
@@ -181,22 +176,6 @@ def test_a_disk_from_before_two_recoveries_ends_too(apart):
     until_ended(sim, sim[0], sim[1])
 
     assert REPLACED in str(sim[0].error)
-
-
-def test_a_replaced_broker_of_an_older_version_gets_no_link_and_is_reported(apart):
-    sim = apart
-    with ExitStack() as older:
-        for broker in sim[0], sim[1]:
-            links = broker.node.membership.links
-            links._hello = replace(links._hello, history=None)
-            older.enter_context(patch.object(links._histories, "meet", return_value=None))
-        sim.stop(sim[3], sim[4])
-
-        sim.heal()
-        sim.run(6)
-
-        met = [(each.broker, each.is_replaced) for each in sim[2].node.membership.sightings()]
-        assert ([(0, True), (1, True)], []) == (met, list(sim[2].node.membership.links.connected))
 
 
 @pytest.mark.parametrize("has_run", [False, True])

@@ -1,11 +1,10 @@
 """An only replica comes back empty: the cluster reports it, with the last restore point that has its records."""
 
 import re
-from unittest.mock import patch
 
 import pytest
 
-from kbroker.cluster import features, snapshot
+from kbroker.cluster import snapshot
 from kbroker.cluster.parts import lost_partitions
 from kbroker.cluster.state import ClusterState
 from kbroker.protocol.messages.own import AcceptLossRequest, DescribeLostPartitionsRequest
@@ -158,12 +157,3 @@ def test_a_removed_folder_is_reported_until_its_loss_is_accepted(size):
         sim[0].remove("t-0")
         sim.start(sim[0])
         assert 1 == len(losses(sim))
-
-
-def test_beside_an_older_broker_the_loss_is_only_logged():
-    with patch.object(features, "LEVEL", features.LOST_PARTITIONS - 1), backed_up(3, replicas=[[2]]) as sim:
-        write(sim, b"lost")
-
-        restart(sim, sim[2], empty=True)
-
-        assert ([], 1) == (losses(sim), len(sim[2].lines(EVENT)))

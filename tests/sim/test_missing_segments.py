@@ -8,6 +8,7 @@ from kbroker.cluster import features
 from kbroker.storage.checkpoints.offset_checkpoints import STARTS_FILE
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
+from tests.sim.old_registrations import leave_behind
 
 # each fills a segment
 VALUES = [letter * 600_000 for letter in (b"a", b"b", b"c")]
@@ -130,21 +131,6 @@ def test_the_members_serve_what_is_left_when_all_lack_a_segment_and_start_togeth
     assert all(each.lines("log damaged") and not each.lines("repair begins") for each in sim.brokers)
 
 
-def test_a_damaged_replica_is_fetched_anew_while_the_others_are_not_upgraded(monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.MOVE_LEADERS)
-    with SimCluster(3) as sim:
-        sim.start()
-        fill(sim)
-        sim.stop(sim[0])
-        sim[0].disk.remove(path(0))
-        monkeypatch.undo()
-
-        lead_again(sim)
-
-        assert VALUES == sim.wait(sim.client.values("t"))
-        assert sim[0].state.level_in_use < features.DAMAGED_LOGS
-
-
 @pytest.mark.parametrize("fault", ["power cut", "failed write"])
 def test_a_follower_that_began_anew_and_could_not_save_its_log_start_is_whole(sim, fault):
     def saves_start(operation, name):
@@ -180,6 +166,27 @@ def test_without_fsync_a_segment_that_was_removed_after_a_crash_comes_back():
         sim[0].kill()
         sim[0].disk.remove(path(0))
 
+        lead_again(sim)
+
+        assert VALUES == sim.wait(sim.client.values("t"))
+
+
+def test_a_damaged_replica_is_repaired_while_a_broker_with_an_old_registration_is_missing():
+    with SimCluster(3) as sim:
+        sim.start()
+        fill(sim)
+        leave_behind(sim, 2, features.MOVE_LEADERS)
+        sim.stop(sim[0])
+        sim[0].disk.remove(path(0))
+        sim[1].power_cut()
+
+        sim.start(sim[0], sim[1])
+        sim.until(lambda: sim[1].state.topics["t"].partitions[0].leader >= 0)
+        sim.run(10)
+        sim.start(sim[2])
+        sim.run(10)
+        sim.stop(sim[1])
+        sim.start(sim[1])
         lead_again(sim)
 
         assert VALUES == sim.wait(sim.client.values("t"))

@@ -2,7 +2,6 @@
 
 import pytest
 
-from kbroker.cluster import features
 from kbroker.protocol.messages.own import (
     DescribeLostPartitionsRequest,
     DescribeRefusalsRequest,
@@ -246,14 +245,3 @@ def test_a_folder_that_is_lost_twice_before_a_checkpoint_gives_out_no_offset_of_
         lose_folder_in_a_crash()
 
         assert 16 == next_offset(sim)
-
-
-def test_until_all_brokers_are_upgraded_no_partition_waits(monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.TIERING)
-    with tiered() as sim:
-        offloaded(sim, *numbered(11))
-        sim.store.faults["down"] = 1.0
-
-        lose_folder(sim)
-
-        assert (9, features.TIERING) == (next_offset(sim), sim[0].state.level_in_use)

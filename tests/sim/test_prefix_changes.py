@@ -4,7 +4,7 @@ import pytest
 
 from kbroker.bucket import layout
 from kbroker.bucket.prefix import awaited
-from kbroker.cluster import features, snapshot
+from kbroker.cluster import snapshot
 from kbroker.errors import ErrorCode
 from tests.sim.backups import OPTIONS, RARELY, SWEEPING, ask, backed_up, status, swept, write
 from tests.sim.borrowing import SECOND, THIRD, copied, delete_bucket, hold_copies, restart, values_of
@@ -263,16 +263,6 @@ def test_a_recovered_cluster_changes_nothing_under_the_old_prefix_and_asks_for_a
         assert numbered(18) == copied(sim)
         restart(sim, URL)
         assert ("is used by" in ask(sim).error_message, real) == (True, sim.store.objects)
-
-
-def test_the_prefix_changes_as_before_while_a_broker_lacks_the_level(monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.TIERING)
-    with tiered() as sim:
-        offloaded(sim, *numbered(10))
-
-        restart(sim, SECOND)
-
-        assert (numbered(9), features.TIERING) == (copied(sim), sim.newest.state.level_in_use)
 
 
 @pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.slow)])

@@ -4,7 +4,6 @@ from contextlib import suppress
 
 import pytest
 
-from kbroker.cluster import features
 from kbroker.cluster.condition import Stage
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import KafkaError
@@ -273,20 +272,3 @@ def test_a_coordinator_leaves_a_batch_out_only_if_no_replica_has_it(sim, damaged
     assert expected == sim.wait(asked)
     if damaged == 1:
         until_whole(sim, GROUPS_TOPIC)
-
-
-def test_a_repair_waits_until_all_brokers_are_upgraded(monkeypatch):
-    with SimCluster(3, options=OPTIONS) as sim:
-        sim.start(sim[0], sim[1], sim[2])
-        sim.stop(sim[2])
-        with monkeypatch.context() as older:
-            older.setattr(features, "LEVEL", features.DAMAGED_LOGS)
-            sim.start()
-        fill(sim)
-        find_damage(sim[0])
-        sim.run(3)
-        assert sim[0].state.level_in_use < features.REPAIR
-
-        sim.stop(sim[2])
-
-        assert_all_serve(sim)

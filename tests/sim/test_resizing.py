@@ -1,12 +1,9 @@
 """The controller's moves of replicas on simulated brokers: balance, removal, rebuild, and their throttle."""
 
 import asyncio
-from uuid import UUID
 
 import pytest
 
-from kbroker.cluster import features
-from kbroker.cluster.commands import RegisterBroker
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesRequest
 from tests.sim.cluster import SimCluster
@@ -71,14 +68,6 @@ def test_the_replicas_of_a_broker_that_stays_down_are_rebuilt_with_their_records
 
     assert [b"kept"] == four.wait(four.client.values("t"))
     assert [] == four[3].files("t-0/*.log")
-
-
-def test_a_balance_is_refused_while_a_broker_of_an_older_version_is_registered(four):
-    older = RegisterBroker(7, UUID(int=7), UUID(int=7), [], feature_level=features.MOVES - 1, fenced=True)
-    four.propose(four[0], older)
-
-    with pytest.raises(KafkaError, match="Upgrade or unregister broker 7"):
-        ask(four, AlterMovesRequest(balance=True))
 
 
 def test_a_dead_broker_is_emptied_and_unregistered(four):

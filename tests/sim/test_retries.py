@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from unittest.mock import patch
-
 import pytest
 
-from kbroker.cluster import features
 from kbroker.errors import ErrorCode as E
-from kbroker.errors import StartError
 from tests.sim.cluster import SimCluster
 from tests.sim.runs.sharers import GROUP
 from tests.sim.share_scene import OPTIONS, TP, Scene
@@ -101,31 +97,3 @@ def test_a_new_config_shortens_the_pauses_that_have_begun(scene, change, left):
 
     got, seconds = wait_for_records(scene, scene.anne)
     assert ({0: 2}, left) == (got, round(seconds))
-
-
-@pytest.mark.parametrize(
-    ("option", "level"),
-    [
-        ({"retry_backoff_ms": 1000}, features.RETRY_PAUSES),
-        ({"record_limit_enable": "true"}, features.RECORD_LIMITS),
-    ],
-)
-def test_a_group_gets_an_option_only_after_a_rolling_upgrade_and_then_keeps_older_brokers_out(
-    scene, option, level
-):
-    sim, older = scene.sim, patch.object(features, "LEVEL", level - 1)
-    sim.stop(sim[2])
-    with older:
-        sim.start(sim[2])
-    sim.run(0.5)
-
-    [refusal] = sim.wait(sim.client.ask(sim[0], configure_request(GROUP, **option))).responses
-    assert E.UNSUPPORTED_VERSION == refusal.error_code
-    assert "Upgrade or unregister broker 2" in refusal.error_message
-
-    sim.stop(sim[2])
-    sim.start(sim[2])
-    configure(scene, **option)
-    sim.stop(sim[2])
-    with older, pytest.raises(StartError, match=f"level {level}"):
-        sim.start(sim[2])

@@ -5,9 +5,6 @@ import errno
 import pytest
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import features
-from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.errors import KafkaError, StartError
 from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 from tests.sim.replicated import view
@@ -193,27 +190,3 @@ def test_the_folder_of_a_replica_that_was_moved_while_its_broker_was_away_is_rem
     sim.start()
 
     assert not sim[2].disk.exists(SEGMENT)
-
-
-def test_groups_get_their_replicas_when_the_last_broker_is_upgraded(monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.CLUSTER)
-    with SimCluster(3) as sim:
-        sim.start()
-        sim.wait(sim.client.create_topic("orders", 1, 1))
-        sim.wait(sim.client.commit("g", "orders", 0, 7))
-        monkeypatch.undo()
-        for broker in sim.brokers:
-            with pytest.raises(KafkaError, match="Upgrade all brokers"):
-                create(sim)
-            sim.stop(broker)
-            sim.start()
-        sim.run(5)
-
-        assert {3} == {len(each.isr) for each in sim.newest.state.topics[GROUPS_TOPIC].partitions}
-        assert "orders" in lines(sim, "--replication-factor 3")[0]
-        coordinator = sim.wait(sim.new_client("other").coordinator("g"))
-        coordinator.kill()
-        assert 7 == sim.wait(sim.client.committed("g", "orders", 0))
-        monkeypatch.setattr(features, "LEVEL", features.CLUSTER)
-        with pytest.raises(StartError, match="feature level 2"):
-            sim.start()

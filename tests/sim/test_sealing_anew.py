@@ -4,7 +4,6 @@ import pytest
 
 from kbroker.bucket.archive import manifest
 from kbroker.bucket.store import BucketRefused, BucketUnavailable
-from kbroker.cluster import features
 from tests.sim.backups import RARELY, SWEEPING, ask, status, swept, write
 from tests.sim.borrowing import SECOND, copied, delete_bucket, restart, restore
 from tests.sim.checks.archives import parts_of, sealed_in
@@ -196,17 +195,3 @@ def test_aborted_transactions_stay_aborted(small_blocks, kind):
 
         assert (0, 1) == (ask(sim).error_code, archive_of(sim).revision)
         assert (before, True) == (sealed_in(sim.store.places[url], archive_of(sim)), any(before.values()))
-
-
-def test_nothing_is_sealed_anew_while_a_broker_lacks_the_level(monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.TIERING)
-    with tiered(options=RARELY, configs=KEPT) as sim:
-        before = seal(sim)
-        lose(sim, "manifest")
-
-        assert (
-            "do not delete any records, because the leader will upload the records on its disk again, once"
-            in ask(sim).error_message
-        )
-        sim.run(3)
-        assert before == archive_of(sim)

@@ -410,14 +410,12 @@ def test_a_restored_open_broker_and_the_members_of_its_source_do_not_stop_each_o
         assert [True] * 3 == [each.serving for each in sim.brokers]
 
 
-@pytest.mark.parametrize(
-    "zero", ["runs", "is stopped", "is stopped, and the members are of an older version"]
-)
+@pytest.mark.parametrize("zero", ["runs", "is stopped", "is stopped, and the members do not check the id"])
 def test_a_broker_without_an_id_takes_the_place_of_broker_0_only_when_it_is_told_to(sim, zero, monkeypatch):
     registered = sim[1].state.brokers[0].directory
     if zero != "runs":
         sim.stop(sim[0])
-    if "older" in zero:
+    if "do not check" in zero:
         monkeypatch.setattr(Links, "join_unnamed", lambda *_: None)
     newcomer = sim.add_broker(seed_of(sim[1]))
     del newcomer.options["node.id"]

@@ -14,6 +14,7 @@ from kbroker.errors import KafkaError, StartError
 from kbroker.node.changes import Changes
 from kbroker.protocol.messages.groups import DeleteGroupsRequest
 from tests.sim.cluster import SimCluster
+from tests.sim.old_registrations import leave_behind
 from tests.sim.runs.sharers import GROUP, SimSharer
 from tests.sim.share_scene import OPTIONS, TP, Scene
 from tests.sim.transactional import SimProducer
@@ -182,17 +183,18 @@ def test_a_share_group_that_reads_committed_waits_for_an_open_transaction(scene)
 
 
 def test_no_record_of_a_share_group_is_written_while_an_older_broker_is_registered(sim):
-    sim.stop(sim[2])
-    with patch.object(features, "LEVEL", features.SHARE_GROUPS - 1):
-        sim.start(sim[2])
-    sim.run(0.5)
+    sim.wait(sim.client.retry(lambda: sim.client.coordinator("g")))
+    leave_behind(sim, 2, features.SHARE_GROUPS - 1)
     member = SimSharer(sim.client, "anne")
 
     with pytest.raises(KafkaError, match=r"UNSUPPORTED_VERSION.*Upgrade or unregister broker 2"):
         sim.wait(sim.client.retry(lambda: member.heartbeat("t")))
     assert SHARE_STATE_TOPIC not in sim[0].state.topics
     assert not any(
-        each.log.end for b in sim.brokers for each in b.node.partitions if each.tp.topic == GROUPS_TOPIC
+        each.log.end
+        for b in sim.others(sim[2])
+        for each in b.node.partitions
+        if each.tp.topic == GROUPS_TOPIC
     )
 
 

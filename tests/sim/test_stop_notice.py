@@ -2,11 +2,9 @@
 
 from contextlib import contextmanager
 from itertools import count
-from unittest.mock import patch
 
 import pytest
 
-from kbroker.cluster import features
 from kbroker.coordination.state_machine_loading import Loading
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
@@ -180,16 +178,6 @@ def test_a_broker_whose_stop_ends_the_majority_does_not_wait(sim):
     sim.stop(sim[0])
 
     assert seconds_of_stop(sim, sim[1]) < 1
-
-
-def test_no_broker_waits_until_all_are_upgraded(sim):
-    sim.stop(sim[2])
-    with patch.object(features, "LEVEL", features.STOP_NOTICE - 1):
-        sim.start(sim[2])
-    connect_consumer(sim)
-
-    assert seconds_of_stop(sim, sim[0]) < 1
-    assert sim[0].lines("some brokers run an older version")
 
 
 def test_a_move_that_the_voters_do_not_confirm_is_given_up(sim):

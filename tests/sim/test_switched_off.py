@@ -2,7 +2,6 @@
 
 import pytest
 
-from kbroker.cluster import features
 from kbroker.config.tiering import COPY_DISABLE, DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE
 from tests.sim.backups import RARELY, ask, backed_up, status, write
 from tests.sim.borrowing import restore
@@ -36,12 +35,6 @@ def test_a_change_that_leaves_a_topic_out_is_logged_once_and_the_topic_is_named(
 
         assert 1 == len(sim[0].lines("topic left out of the backup"))
         assert (["t"], ["t"]) == (ask(sim).left_out_topics, status(sim).left_out_topics)
-
-
-def test_until_all_brokers_are_upgraded_the_topic_is_left_out_and_named(monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.TIERING)
-    with backed_up(config=SWITCHED_OFF) as sim:
-        assert ["t"] == ask(sim).left_out_topics
 
 
 @pytest.mark.slow

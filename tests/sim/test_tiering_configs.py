@@ -1,10 +1,7 @@
 """Switching tiering on and off in a cluster."""
 
-from unittest.mock import patch
-
 import pytest
 
-from kbroker.bucket.methods import ASK_SAVED, AskSaved
 from kbroker.cluster import features
 from kbroker.cluster.commands import AlterConfigs, ConfigChange
 from kbroker.cluster.names import GROUPS_TOPIC
@@ -12,7 +9,6 @@ from kbroker.config.alter import SET, ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.config.tiering import DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, SYSTEM_ENABLE
 from kbroker.config.topic_state import RESTORE_SOURCE
-from kbroker.coordination.calls import NO_BUCKET
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.replication import cleaner
 from tests.sim.backups import OPTIONS, backed_up, write
@@ -57,24 +53,6 @@ def test_one_live_broker_forbids_new_tiered_topics_and_is_named():
         sim.stop(sim[2])
         sim.until(lambda: 2 not in sim[0].state.unfenced)
         sim.wait(sim.client.set_config("t", REMOTE_STORAGE_ENABLE, "true", at=sim[0]))
-
-
-def test_the_ban_of_an_upgraded_broker_holds_among_older_ones():
-    with SimCluster(3, voters=3, options=OPTIONS) as sim:
-        with patch.object(features, "LEVEL", features.TIERING):
-            sim.start()
-        sim.wait(sim.client.create_topic("before", config=TIERED))
-        sim.stop(sim[2])
-        sim[2].options[SYSTEM_ENABLE] = "false"
-        sim.start(sim[2])
-        sim.until(lambda: 2 in sim[0].state.unfenced)
-
-        with pytest.raises(KafkaError, match=f"broker 2 has {SYSTEM_ENABLE}=false"):
-            sim.wait(sim.client.create_topic("u", config=TIERED, at=sim[0]))
-        responses = []
-        sim[0].node.services.calls.call(2, ASK_SAVED, AskSaved(""), responses.append)  # as version 0.18 asks
-        sim.until(lambda: responses)
-        assert NO_BUCKET == responses[0].refusal
 
 
 def test_under_the_ban_a_tiered_topic_is_still_read_sealed_and_changed_and_a_restored_one_is_tiered():

@@ -3,7 +3,6 @@
 from collections import Counter
 
 from kbroker.bucket.sender import REQUESTS_MAX
-from kbroker.cluster import features
 from kbroker.protocol.messages.own import CreateRestorePointRequest
 from tests.sim.backups import RARELY, ask, write
 from tests.sim.checks.archives import ArchiveCheck, Ledger, sealed_in
@@ -35,7 +34,8 @@ def test_a_deletion_during_a_seal_does_not_make_aborted_records_committed_in_tha
 
 
 def test_the_hint_after_a_lost_folder_warns_that_a_deletion_would_take_the_archive(monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.TIERING)  # later, the leader saves its start at once
+    # A version before 0.19 did not ask for the partition's end, and so did not save the new start offset at once.
+    monkeypatch.setattr("kbroker.node.lost_partitions._unknown_ends", lambda *_: [])
     with tiered() as sim:
         offloaded(sim, *numbered(10))
         sim.stop()

@@ -6,7 +6,6 @@ from itertools import count
 
 import pytest
 
-from kbroker.cluster import features
 from kbroker.cluster.state import ClusterState
 from kbroker.replication.leader import session
 from kbroker.replication.leader.throttles import Throttles
@@ -166,20 +165,6 @@ def test_a_round_of_compaction_replaces_nothing_once_a_copy_has_lowered_its_limi
 
     assert before == log.segments
     sim.until(lambda: before != log.segments, what="the next round")
-
-
-def test_tombstones_stay_until_all_brokers_are_upgraded(sim, monkeypatch):
-    sim.stop(sim[2])
-    with monkeypatch.context() as older:
-        older.setattr(features, "LEVEL", features.REPAIR - 1)
-        sim.start()
-
-    delete_key(sim)
-
-    assert None in stored(sim[0])
-    assert {} == sim[0].state.tombstone_bounds
-    sim.stop(sim[2])
-    must_rejoin_without_the_key(sim)
 
 
 def test_bounds_are_in_snapshots_and_go_with_their_topic(sim):

@@ -18,6 +18,7 @@ from kbroker.protocol.messages.transactions import EndTxnRequest
 from kbroker.replication.transaction_rules import Guard
 from kbroker.transactions.marker_sender import MarkerSender
 from tests.sim.cluster import SimCluster
+from tests.sim.old_registrations import leave_behind
 from tests.sim.replicated import move_leadership, place
 from tests.sim.rules.scene import OPTIONS as NO_TIMEOUTS
 from tests.sim.transactional import Scene, SimProducer
@@ -330,11 +331,6 @@ def test_a_leader_ends_nothing_while_one_shard_does_not_answer(scene):
 # -- upgrades and growth
 
 
-def start_older(sim, broker):
-    with patch.object(features, "LEVEL", features.TRANSACTIONS - 1):
-        sim.start(broker)
-
-
 def transaction_version(sim):
     found = sim.wait(
         sim.client.ask(sim[0], ApiVersionsRequest(client_software_name="a", client_software_version="1"))
@@ -344,29 +340,30 @@ def transaction_version(sim):
 
 
 def test_no_transaction_begins_while_an_older_broker_is_registered(sim):
-    sim.stop(sim[2])
-    start_older(sim, sim[2])
-    sim.run(0.5)
+    leave_behind(sim, 2, features.TRANSACTIONS - 1)
     scene = Scene(sim)
 
     assert E.TRANSACTIONAL_ID_AUTHORIZATION_FAILED == scene.error_of(SimProducer(sim.client, "id").init())
     assert any(each.lines("Upgrade or unregister broker 2") for each in sim.brokers)
     assert TRANSACTIONS_TOPIC not in sim[0].state.topics
-    assert (None, 0) == transaction_version(sim)
+    level, first_epoch = transaction_version(sim)
+    assert level is None
 
-    sim.stop(sim[2])
     sim.start()
     sim.run(0.5)
     level, epoch = transaction_version(sim)
-    assert (2, True) == (level, epoch > 0)
+    assert (2, True) == (level, epoch > first_epoch)
     assert 0 == scene.producer().epoch
 
 
 def test_an_older_broker_cannot_return_after_the_first_transaction(scene):
     scene.sim.stop(scene.sim[2])
 
-    with pytest.raises(StartError, match="the cluster uses feature level 6"):
-        start_older(scene.sim, scene.sim[2])
+    with (
+        patch.object(features, "LEVEL", features.TRANSACTIONS - 1),
+        pytest.raises(StartError, match="the cluster uses feature level 6"),
+    ):
+        scene.sim.start(scene.sim[2])
 
 
 def test_the_state_topic_gets_replicas_and_keeps_its_transactions_when_one_broker_becomes_three():

@@ -7,6 +7,7 @@ import pytest
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import AlterConfigs, ConfigChange, KeepVoters, RegisterBroker
+from kbroker.cluster.moves.absences import AWAY_SECONDS
 from kbroker.config.alter import ConfigOp
 from kbroker.config.options import ResourceType
 from kbroker.errors import ErrorCode, KafkaError
@@ -205,7 +206,7 @@ def test_a_dead_voter_with_an_only_replica_is_not_removed(four):
         remove(four, 2)
 
 
-@pytest.mark.parametrize("level", [features.MOVES - 1, features.VOTER_CHANGES - 1])
+@pytest.mark.parametrize("level", [features.CLUSTER, features.VOTER_CHANGES - 1])
 def test_a_dead_voter_of_an_older_version_is_emptied_and_removed(four, level):
     four.wait(four.client.create_topic("t", replicas=[[0, 1, 2]]))
     lose(four, four[2])
@@ -214,18 +215,8 @@ def test_a_dead_voter_of_an_older_version_is_emptied_and_removed(four, level):
 
     remove(four, 2)
 
-    four.until(lambda: 2 not in four.newest.state.brokers and [0, 1, 3] == voters(four))
+    four.until(lambda: 2 not in four.newest.state.brokers and [0, 1, 3] == voters(four), 2 * AWAY_SECONDS)
     assert (0, 1, 3) == four.newest.state.topics["t"].partitions[0].replicas
-
-
-def test_no_voter_is_removed_while_another_broker_has_an_older_version(four):
-    older = RegisterBroker(7, UUID(int=7), UUID(int=7), [], feature_level=features.MOVES, fenced=True)
-    four.propose(four[0], older)
-
-    with pytest.raises(KafkaError, match="Upgrade or unregister broker 7"):
-        remove(four, 2)
-    remove(four, 2, 7)
-    four.until(lambda: [0, 1, 3] == voters(four))
 
 
 def unregister(sim, broker, at):

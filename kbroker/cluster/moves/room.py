@@ -21,10 +21,7 @@ import msgspec
 
 
 class Usage(msgspec.Struct, frozen=True, array_like=True):
-    """A broker's disk usage, and the sizes of its non-empty replicas by topic and partition.
-
-    Versions before 0.15 neither send nor read the fields after `sizes`. Some later versions omit `volume` and `sealed`.
-    """
+    """A broker's disk usage, and the sizes of its non-empty replicas by topic and partition."""
 
     total_bytes: int
     free_bytes: int

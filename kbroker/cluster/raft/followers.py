@@ -171,7 +171,8 @@ class Followers:
                 if follower.match_index >= self._journal.commit_index:
                     follower.ready_at = now
                 # Use the time at which the Append was sent, because the response may have waited in the socket while
-                # this process was paused. Only older versions omit `sent_at`.
+                # this process was paused. Old versions omit `sent_at`, and a starting broker must be able to lead them
+                # until it has caught up and can tell the operator that a rolling upgrade is impossible.
                 self._confirmed_at[peer] = self._real_time() if answer.sent_at is None else answer.sent_at
         elif answer.previous_index == follower.sent_index:
             index = max(answer.try_index, follower.match_index, self._journal.base_index)

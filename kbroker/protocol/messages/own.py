@@ -159,7 +159,8 @@ class DescribeBackupResponse(Message, key=27503, valid="0", flexible=0):
     needs_bucket: bool = boolean(tag=6)
     # Topics whose records are excluded from the backup.
     left_out_topics: list[str] = array(STRING, tag=10)
-    # Whether a topic stays in the backup after its tiering is switched off (see `config.tiering.is_left_out`).
+    # Always true. The tools of 0.23 and 0.24 read it to learn that a topic stays in the backup after its tiering is
+    # switched off.
     keeps_switched_off: bool = boolean(tag=11)
     # The option on this broker that requests bucket encryption, which kbroker ignores.
     ignored_encryption: str = string(tag=12)

@@ -54,7 +54,7 @@ class _Request(NamedTuple):
     """A follower's last request for a slowdown."""
 
     expires_at: float
-    # The follower's disk speed in bytes per second. Versions before 0.21.0 send 0, and never report a stuck lag.
+    # The follower's disk speed in bytes per second, or 0 before its first flush.
     disk_rate: int
     is_stuck: bool
 
@@ -79,10 +79,7 @@ class Slowdown:
 
     @property
     def saturated_followers(self) -> set[int]:
-        """The followers that ask for a slowdown because their disks are saturated.
-
-        Older versions are excluded, because they ask even if their disk is not saturated.
-        """
+        """The followers that ask for a slowdown because their disks are saturated, and whose disk speed is known."""
         return {follower for follower, each in self._requests.items() if each.disk_rate > 0}
 
     def ask(self, follower: int, disk_rate: int, *, is_stuck: bool) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from kbroker.cluster.placement import replicas_max
 from kbroker.server.services import Services
 
 DEFAULT_FACTOR_OPTION = "default.replication.factor"
@@ -24,4 +23,4 @@ def default_factor(services: Services) -> int:
     if DEFAULT_FACTOR_OPTION in settings.static:
         return settings.default_replication_factor
     takers = sum(map(state.takes_replicas, brokers))
-    return REPLICAS if replicas_max(state, takers) >= REPLICAS else 1
+    return REPLICAS if takers >= REPLICAS else 1

@@ -3,7 +3,6 @@
 import pytest
 
 from kbroker.cluster import commands as c
-from kbroker.cluster import features
 from kbroker.cluster.moves.absences import STEADY_SECONDS
 from kbroker.cluster.moves.crowding import CrowdedPlacements
 from kbroker.cluster.placement import place_in
@@ -143,17 +142,6 @@ def test_a_full_disk_in_the_returned_rack_is_named_and_not_filled():
 
     assert {2} == rack_counts(stage)
     assert "the disk of broker 2 would be over 80% full" in stage.warnings[-1]
-
-
-def test_nothing_is_noted_while_a_broker_of_an_older_version_is_registered():
-    stage = Stage(RACKS)
-    create(stage, "t")
-    stage.register(2, rack="c", feature_level=features.VOTER_CHANGES - 1)
-
-    create(stage, "new")
-    wait(stage, REBUILD_SECONDS)
-
-    assert ({2}, True) == (rack_counts(stage), stage.state.level_in_use < features.VOTER_CHANGES)
 
 
 @pytest.mark.parametrize(

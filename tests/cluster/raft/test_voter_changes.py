@@ -14,7 +14,7 @@ from kbroker.cluster.raft import messages as m
 from kbroker.cluster.voters import VoterSet
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.model import NO_BROKER
-from tests.support.changing_voters import ChangingGroup, endpoint_of, registration
+from tests.support.changing_voters import ChangingGroup, endpoint_of
 from tests.support.raft import Answer, create
 
 pytestmark = pytest.mark.slow
@@ -340,7 +340,7 @@ def test_a_wiped_broker_that_nobody_remembers_is_not_promoted_and_gives_no_vote_
     assert (3, 1, m.Vote(99, ANY)) not in four.sent
 
 
-# Refusals, and older versions.
+# Refusals.
 
 
 def test_nothing_new_is_stored_before_the_first_change(small_journal, four):
@@ -353,10 +353,7 @@ def test_nothing_new_is_stored_before_the_first_change(small_journal, four):
     assert {features.VOTER_CHANGES} == {four[id].state.level_in_use for id in four.ids}
 
 
-def test_an_older_broker_holds_changes_up_until_it_is_unregistered(four):
-    four.commit(0, registration(2, level=features.VOTER_CHANGES - 1))
-    assert "Upgrade or unregister broker 2" in four.promote(3).error.message
-
+def test_a_running_voter_without_a_registration_holds_changes_up(four):
     four.commit(0, c.UnregisterBroker(2))
     assert "Voter 2 is running but has not registered" in four.demote(2).error.message
 

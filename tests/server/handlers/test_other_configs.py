@@ -123,7 +123,7 @@ async def test_a_groups_config_is_set_and_deleted(house):
         ("consumer.assignment.interval.ms", "20000", ErrorCode.INVALID_CONFIG),
         ("share.record.lock.duration.ms", "14000", ErrorCode.INVALID_CONFIG),
         ("share.delivery.count.limit", "11", ErrorCode.INVALID_CONFIG),
-        ("errors.deadletterqueue.topic.name", "any", ErrorCode.UNSUPPORTED_VERSION),  # a broker of level 2
+        ("errors.deadletterqueue.topic.name", "any", ErrorCode.NONE),
         ("errors.deadletterqueue.topic.name", "", ErrorCode.NONE),
         ("errors.deadletterqueue.topic.name", "__consumer_offsets", ErrorCode.INVALID_CONFIG),
         ("share.assignor.offload.enable", "false", ErrorCode.NONE),
