@@ -587,11 +587,10 @@ def _read(path: Path, flag: str) -> str:
 
 def read_file(path: Path, flag: str) -> bytes:
     """Read a file of at most `FILE_BYTES_MAX` bytes. Error messages refer to the file by `flag`."""
+    from kbroker.config.text import read_small
+    from kbroker.errors import StartError
+
     try:
-        with path.open("rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise ClientError(f"{flag} {path} cannot be read: {error.strerror}") from None
-    if len(data) > FILE_BYTES_MAX:
-        raise ClientError(f"{flag} {path} is larger than {FILE_BYTES_MAX >> 20} MiB. Is it the right file?")
-    return data
+        return read_small(str(path), bytes_max=FILE_BYTES_MAX)
+    except StartError as error:
+        raise ClientError(f"{flag} {error}") from None

@@ -92,7 +92,7 @@ def password_in(file: Path) -> str:
     try:
         with file.open("rb") as opened:
             data = opened.read(PASSWORD_BYTES_MAX + 1)
-        password = "" if len(data) > PASSWORD_BYTES_MAX else decode_text(data).rstrip("\r\n")
+        password = "" if len(data) > PASSWORD_BYTES_MAX else decode_text(data, may_quote=False).rstrip("\r\n")
     except OSError as error:
         raise LoginRefused(f"the password file {file} cannot be read: {error.strerror}") from None
     except ValueError as error:

@@ -42,7 +42,10 @@ def parse_lines(data: bytes, path: str) -> dict[str, tuple[str, int]]:
     for number, line in _logical_lines(text):
         kept = _KEPT_BYTE.search(line)
         if kept:
-            raise StartError(f"{path} line {number} is not valid UTF-8 {_of_latin(ord(kept[0]) - 56320)}")
+            raise StartError(
+                f"{path} line {number} is not valid UTF-8 (byte 0x{ord(kept[0]) & 0xFF:02x}, possibly Latin-1 or "
+                "Windows-1252). Save the file as UTF-8"
+            )
         if line.count("-----BEGIN ") > line.count("-----END "):
             raise StartError(
                 f"{path} line {number} starts a PEM block that is not terminated. End every line of the "
@@ -70,16 +73,6 @@ def properties_text(comment: str, options: Mapping[str, str]) -> str:
         for name, value in options.items()
     ]
     return f"# {comment}\n{''.join(lines)}"
-
-
-def _of_latin(byte: int) -> str:
-    """Return the end of the error message for a byte that is not UTF-8.
-
-    The byte is assumed to be Windows-1252, which includes the letters of Latin-1.
-    """
-    char = bytes([byte]).decode("cp1252", "replace")
-    escape = f", or write \\u{ord(char):04x} for {char}" if char.isprintable() and char != "\ufffd" else ""
-    return f"(byte 0x{byte:02x}, possibly Latin-1 or Windows-1252). Save the file as UTF-8{escape}"
 
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:

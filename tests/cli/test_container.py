@@ -7,8 +7,9 @@ import pytest
 
 from kbroker.cli.container.mounts import Mount, parse_mounts
 from kbroker.cli.container.options import DATA, options_of, server_arguments, variables_of
-from kbroker.cli.container.start import FILE_BYTES_MAX, RealFiles, free_port, health_url, load
+from kbroker.cli.container.start import RealFiles, free_port, health_url, load
 from kbroker.config import Settings
+from kbroker.config.text import FILE_BYTES_MAX
 from kbroker.errors import StartError
 
 
@@ -196,7 +197,7 @@ def test_server_start_refuses_other_arguments_with_its_usage(arguments):
         server_arguments(arguments)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
 @pytest.mark.parametrize("end", ["", "\n", "\r\n"])
 def test_a_secret_is_read_however_an_editor_saved_it(tmp_path, encoding, end):
     (tmp_path / "key").write_bytes(f"sés\\ame{end}".encode(encoding))
@@ -207,7 +208,7 @@ def test_a_secret_is_read_however_an_editor_saved_it(tmp_path, encoding, end):
 
 
 @pytest.mark.parametrize(
-    "size, words", [(4, "is not a text file"), (FILE_BYTES_MAX + 1, "larger than 1 MiB")]
+    "size, words", [(4, r"is not valid UTF-8 \(a byte in"), (FILE_BYTES_MAX + 1, "larger than 1 MiB")]
 )
 def test_a_binary_or_huge_secret_is_refused(tmp_path, size, words):
     (tmp_path / "key").write_bytes(b"\xfe" * size)

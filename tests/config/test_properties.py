@@ -48,37 +48,24 @@ def test_a_file_is_read_in_the_encodings_of_common_editors(encoding):
     assert {"a": "é", "b": "1"} == parse_properties("a=é\r\nb=1\r\n".encode(encoding), "f")
 
 
-def test_a_file_in_another_encoding_is_refused_by_its_name():
-    with pytest.raises(StartError, match=r"^client\.properties is encoded in UTF-32: save it as UTF-8$"):
-        parse_properties("a=1".encode("utf-32"), "client.properties")
+def test_a_binary_file_is_refused_by_its_name():
+    with pytest.raises(StartError, match=r"^client\.properties is not a text file"):
+        parse_properties(b"\xfe\xed\xfe\xed\x00\x00\x00\x02", "client.properties")
 
 
 def test_bytes_that_are_not_utf8_do_no_harm_in_comments():
     assert {"a": "1"} == parse_properties("# für alle\na=1\n! café".encode("latin-1"), "f")
 
 
-@pytest.mark.parametrize(
-    "line, cure",
-    [
-        (
-            "a=é",
-            "(byte 0xe9, possibly Latin-1 or Windows-1252). Save the file as UTF-8, or write \\u00e9 for é",
-        ),
-        (
-            "größe=1",
-            "(byte 0xf6, possibly Latin-1 or Windows-1252). Save the file as UTF-8, or write \\u00f6 for ö",
-        ),
-        (
-            "a=1 €",
-            "(byte 0x80, possibly Latin-1 or Windows-1252). Save the file as UTF-8, or write \\u20ac for €",
-        ),
-    ],
-)
-def test_bytes_that_are_not_utf8_are_refused_in_keys_and_values(line, cure):
+@pytest.mark.parametrize("line, byte", [("a=é", "0xe9"), ("größe=1", "0xf6"), ("a=1 €", "0x80")])
+def test_bytes_that_are_not_utf8_are_refused_in_keys_and_values(line, byte):
     with pytest.raises(StartError) as refused:
         parse_properties(b"# caf\xe9\nx=1\n" + line.encode("cp1252"), "server.properties")
 
-    assert f"server.properties line 3 is not valid UTF-8 {cure}" == str(refused.value)
+    assert (
+        f"server.properties line 3 is not valid UTF-8 (byte {byte}, possibly Latin-1 or Windows-1252). "
+        "Save the file as UTF-8"
+    ) == str(refused.value)
 
 
 def test_random_texts_read_as_in_java():

@@ -16,6 +16,7 @@ from kbroker.cli.container.options import options_of, server_arguments, variable
 from kbroker.cli.predecessor import wait_for_predecessor
 from kbroker.config import Settings
 from kbroker.config.properties import parse_properties
+from kbroker.config.text import decode_text, read_small, unreadable
 from kbroker.errors import StartError
 from kbroker.model import host_port
 from kbroker.observe import logs
@@ -26,9 +27,6 @@ MOUNTED_CONFIG = "/mnt/shared/config/server.properties"
 # The image's health check reads the /readyz URL from this file. /dev/shm is writable even in a read-only container.
 HEALTH_URL_FILE = "/dev/shm/kbroker-health-url"
 ADMIN_PORT = 9404
-# The size limit for configuration and secret files. It is several times the size of a bundle of all public root
-# certificates, so a larger file is probably the wrong file.
-FILE_BYTES_MAX = 1 << 20
 
 _LOG4J_LEVELS = {"TRACE": "debug", "DEBUG": "debug", "WARN": "warning", "ERROR": "error", "FATAL": "error"}
 # Testcontainers and many scripts wait for one of these Kafka log lines to detect that the broker is ready.
@@ -106,14 +104,10 @@ class RealFiles:
     """The file system of this process."""
 
     def read_secret(self, path: str) -> str:
-        """Return the text of a file in UTF-8, or in UTF-16 as PowerShell writes it."""
-        data = _read(path)
         try:
-            return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
-        except UnicodeDecodeError:
-            raise StartError(
-                f"{path} is not a text file. Save the password or the PEM data as UTF-8"
-            ) from None
+            return decode_text(_read(path), may_quote=False)
+        except ValueError as error:
+            raise StartError(f"{path} is {error}") from None
 
     def exists(self, path: str) -> bool:
         return os.path.exists(path)
@@ -158,7 +152,7 @@ def _mounted_config() -> str | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise _unreadable(MOUNTED_CONFIG, error) from None
+        raise StartError(unreadable(MOUNTED_CONFIG, error, _mount_hint())) from None
     return MOUNTED_CONFIG
 
 
@@ -196,19 +190,8 @@ def _serve(settings: Settings) -> None:
 
 
 def _read(path: str) -> bytes:
-    try:
-        with open(path, "rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise _unreadable(path, error) from None
-    if len(data) > FILE_BYTES_MAX:
-        raise StartError(
-            f"{path} is larger than 1 MiB. Specify a file that contains options, a password or PEM data"
-        )
-    return data
+    return read_small(path, hint=_mount_hint())
 
 
-def _unreadable(path: str, error: OSError) -> StartError:
-    return StartError(
-        f"{path} cannot be read ({error.strerror}). Mount a file there that user {os.getuid()} can read"
-    )
+def _mount_hint() -> str:
+    return f"Mount a file there that user {os.getuid()} can read"

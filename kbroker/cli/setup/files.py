@@ -14,6 +14,8 @@ from pathlib import Path
 
 from kbroker.cli.common import Failure
 from kbroker.cli.output import printable
+from kbroker.config.text import read_small
+from kbroker.errors import StartError
 from kbroker.security.certificates import plain_pem
 
 PRIVATE, PUBLIC = 0o600, 0o644
@@ -56,13 +58,9 @@ def replace(path: Path, content: bytes) -> None:
 def read(path: Path) -> bytes:
     """Return a file's content, with UTF-16 converted to UTF-8. Raises Failure if it is unreadable or too large."""
     try:
-        with path.open("rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise Failure(printable(f"{path} cannot be read: {error.strerror}")) from None
-    if len(content) > FILE_BYTES_MAX:
-        raise Failure(printable(f"{path} is larger than {FILE_BYTES_MAX >> 20} MiB. Is it the right file?"))
-    return plain_pem(content)
+        return plain_pem(read_small(str(path), bytes_max=FILE_BYTES_MAX))
+    except StartError as error:
+        raise Failure(printable(str(error))) from None
 
 
 def _fill(handle: int, content: bytes) -> None:
