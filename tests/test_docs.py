@@ -13,13 +13,12 @@ import pytest
 
 from kbroker.config import Settings
 from kbroker.security.certificates import der_of
-from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
 from tests.support import clients
 from tests.support.anchors import anchors
 from tests.support.peers import ROOT
 from tests.support.shown_commands import PAGES, assert_one_test_passes, blocks
-from tests.support.tls import shake_hands, strict
+from tests.support.tls import build_server_context, shake_hands, strict
 
 CLIENTS = (ROOT / "docs/clients.md").read_text()
 CERTIFICATES = (ROOT / "docs/certificates.md").read_text()

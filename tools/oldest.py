@@ -93,7 +93,7 @@ def install(folder: Path, bounds: dict[str, str]) -> Path:
     (wheel,) = folder.glob("*.whl")
     _run(sys.executable, "-m", "venv", "--without-pip", folder / "venv")
     _run(*pip, FASTAPI)
-    _run(*pip, f"{wheel}[bucket,patterns,registry,tracing]", *pins.values())
+    _run(*pip, f"{wheel}[bucket,registry,tracing]", *pins.values())
     found = _run(python, "-c", "import starlette; print(starlette.__version__)").strip()
     if found != ITS_STARLETTE:
         raise SystemExit(f"the wheel replaced starlette {ITS_STARLETTE} of {FASTAPI} by {found}")

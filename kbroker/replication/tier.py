@@ -23,8 +23,6 @@ class ReadCounters:
     loads: int = 0
     errors: int = 0  # loads that have failed
     loaded_bytes: int = 0
-    served_bytes: int = 0
-    cached_bytes: int = 0  # the bytes of tiered data that are cached in memory now
 
 
 class LoadMeter(Protocol):

@@ -25,11 +25,6 @@ _CLIENT_AUTH = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required
 _SUITES_13 = ("TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256")
 
 
-def build_server_context(options: TlsOptions) -> ssl.SSLContext:
-    """Return the TLS context for a listener. Raises StartError if an option is invalid."""
-    return server_context(options, read_keystore(options), read_truststore(options))
-
-
 def build_client_context(options: TlsOptions, *, check_host: bool = True) -> ssl.SSLContext:
     """Return the context of a client. Without a truststore it trusts the system's authorities."""
     keystore = read_keystore(options) if options.has_keystore else None

@@ -17,7 +17,7 @@ from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.cooperative import Resume
 from kbroker.model import NO_EPOCH
 from kbroker.protocol.records import HEADER_BYTES, NO_TIMESTAMP, seal_batch
-from kbroker.replication.tier import LoadMeter, ReadCounters
+from kbroker.replication.tier import LoadMeter
 from kbroker.seams import File
 from kbroker.storage.derived.aborted import AbortedTxn
 from kbroker.storage.segments.region import Region, TruncatableLog
@@ -134,7 +134,6 @@ class BlockFile(_ArchivedFile):
     def __init__(
         self,
         cache: LoadCache[Block, LoadedBlock],
-        counters: ReadCounters,
         key: Block,
         aborted: tuple[tuple[int, int, int], ...],
         *,
@@ -142,7 +141,7 @@ class BlockFile(_ArchivedFile):
         last: int,
         meter: LoadMeter,
     ) -> None:
-        self._cache, self._counters, self._key, self._aborted = cache, counters, key, aborted
+        self._cache, self._key, self._aborted = cache, key, aborted
         self.size, self._last, self._meter = size, last, meter
 
     def piece(self, at: int, size: int) -> memoryview | None:
@@ -167,8 +166,7 @@ class BlockFile(_ArchivedFile):
         return self._cache.take_prepaid(self._key, self._meter, size)
 
     def sent(self, at: int, size: int) -> None:
-        """Count bytes that were sent to the client. After the block's last byte, allow the cache to evict the block."""
-        self._counters.served_bytes += size
+        """Allow the cache to evict the block once its last byte has been sent to the client."""
         if at + size == self.size:
             self._cache.release(self._key)
 

@@ -341,7 +341,6 @@ class LoadCache(Generic[K, V]):
             entry.weight = max(self._source.memory_bytes(value), ENTRY_BYTES_MIN)
             self._move(entry, self._held)
             self._counters.loaded_bytes += self._source.stored_bytes(entry.key)
-            self._counters.cached_bytes += entry.weight
             self._evict()
         self._begin_waiting()
         self._tell(entry)
@@ -392,10 +391,8 @@ class LoadCache(Generic[K, V]):
     def _drop(self, entry: _Entry[K, V]) -> None:
         self._move(entry, None)
         del self._entries[entry.key]
-        if entry.value is not None:
-            self._counters.cached_bytes -= entry.weight
-            if entry.is_optional:
-                self._credit = max(self._credit - entry.weight, 0)
+        if entry.value is not None and entry.is_optional:
+            self._credit = max(self._credit - entry.weight, 0)
 
     def _set_timer(self) -> None:
         if self._timer is None and self._entries and not self._is_stopped:

@@ -126,9 +126,7 @@ class ArchiveReads:
         if 0 < aborts_max <= len(block.aborted):
             end = min(end, loaded.end_after_aborts(at, block.aborted, aborts_max))
         last = loaded.offset_before(end)
-        file = BlockFile(
-            self.blocks, self.counters, key, block.aborted, size=loaded.size, last=last, meter=meter
-        )
+        file = BlockFile(self.blocks, key, block.aborted, size=loaded.size, last=last, meter=meter)
         return file.region(partition.log, at, end - at)
 
     def stop(self) -> None:

@@ -11,8 +11,7 @@ import pytest
 
 from kbroker.cli.setup.store import create_authority
 from kbroker.config import Settings
-from kbroker.security.tls import build_server_context
-from tests.support.tls import shake_hands, strict
+from tests.support.tls import build_server_context, shake_hands, strict
 
 pytestmark = pytest.mark.slow
 

@@ -10,9 +10,8 @@ import pytest
 
 from kbroker.cli.setup.store import certificates, revocation_lists
 from kbroker.config import Settings
-from kbroker.security.tls import build_server_context
 from tests.support import clients
-from tests.support.tls import shake_hands
+from tests.support.tls import build_server_context, shake_hands
 
 CA = "basicConstraints=critical,CA:true"
 TRUSTED = Path("ca.pem")

@@ -14,9 +14,8 @@ from kbroker.client.connection import Address
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.options import meant_by
 from kbroker.client.trust import why_not_accepted
-from kbroker.security.tls import build_server_context
 from tests.support.reloads import BROKER, ROOT, crl
-from tests.support.tls import handshake, pem
+from tests.support.tls import build_server_context, handshake, pem
 
 
 def made(properties=None, **flags):
@@ -115,8 +114,7 @@ def test_a_file_names_the_cluster(of_file, text, encoding):
         ("# bootstrap.servers=there:1\n", "contains no options, so it does not specify a cluster"),
         ("hunter2", "and line 1 is not a Kafka client option"),
         ("x" * 200 + "=1", f"and '{'x' * 60}...' is not a Kafka client option"),
-        ("bootstrap.servers=there:1".encode("utf-16-le"), "either UTF-16 without a byte-order mark"),
-        ("bootstrap.servers=there:1".encode("utf-32"), "encoded in UTF-32: save it as UTF-8"),
+        (b"# ours\n" + "bootstrap.servers=there:1".encode("utf-16-le"), "mixes several encodings"),
         ("#" * (5 << 20), "is larger than 4 MiB. Is it the right file?"),
     ],
 )
@@ -234,12 +232,18 @@ def said(**flags):
 @pytest.mark.parametrize(
     ("flags", "words"),
     [
-        ({"ca": "nowhere.pem"}, "--ca {}/nowhere.pem cannot be read: No such file or directory"),
+        (
+            {"ca": "nowhere.pem"},
+            "--ca {}/nowhere.pem cannot be read (No such file or directory). Check the path and its permissions",
+        ),
         (
             {"ca": "key.pem"},
             "--ca {}/key.pem contains no PEM certificate. Specify the CA certificate file",
         ),
-        ({"cert": "nowhere.pem"}, "--cert {}/nowhere.pem cannot be read: No such file or directory"),
+        (
+            {"cert": "nowhere.pem"},
+            "--cert {}/nowhere.pem cannot be read (No such file or directory). Check the path and its permissions",
+        ),
         (
             {"cert": "cert.pem"},
             "--cert {}/cert.pem contains no PEM private key. Pass the key with --key FILE",
@@ -322,13 +326,13 @@ def test_a_file_that_is_not_there(tmp_path):
 
 def test_pem_is_read_in_the_encodings_that_editors_save(files):
     text = "# Autorit\xe9 de Z\xfcrich\n" + (files / "ca.pem").read_text()
-    for encoding in ("utf-8-sig", "utf-16", "latin-1"):
+    for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "latin-1"):
         (files / "saved.pem").write_text(text, encoding=encoding)
 
         assert 1 == len(made(ca=files / "saved.pem").context().get_ca_certs()), encoding
 
-    (files / "saved.pem").write_text(text, encoding="utf-16-le")
-    assert "saved.pem is either UTF-16 without a byte-order mark" in said(ca=files / "saved.pem")
+    (files / "saved.pem").write_bytes(b"# ours\n" + text.encode("utf-16-le"))
+    assert "saved.pem is not a text file, or mixes several encodings" in said(ca=files / "saved.pem")
 
 
 @pytest.mark.parametrize("form", ["location", "pem"])

@@ -15,11 +15,11 @@ from kbroker.client.errors import LoginRefused
 from kbroker.client.sasl import Credentials
 from kbroker.config import TlsOptions
 from kbroker.protocol.messages.metadata import MetadataRequest
-from kbroker.security.tls import build_server_context
 from kbroker.testing import Broker
 from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, token_of
 from tests.support.java_stores import STORES, store_options
 from tests.support.raw_client import address_of
+from tests.support.tls import build_server_context
 from tests.support.waiting import LIMIT_S
 
 ADMIN = ("--sasl-user", "admin")

@@ -17,7 +17,7 @@ from tests.released.commands import Commands
 from tests.released.served import Served
 
 FOLDER = Path(__file__).parent / "tables"
-# Since 0.23.0, the top-level help has several sections, such as "Everyday commands:", instead of one "Commands:".
+# The top-level help has several sections, such as "Everyday commands:". The help of a subcommand has one.
 COMMANDS_HEADING = re.compile(r"^(?:Commands|[A-Z][a-z ]+ commands):$", re.MULTILINE)
 VERB = re.compile(r"^  ([a-z][a-z-]+)  +\S", re.MULTILINE)
 OPTION = re.compile(r"^  (?:(-\w), )?(--[\w-]+)( [A-Z\[]\S*)?", re.MULTILINE)

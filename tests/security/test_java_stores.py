@@ -14,12 +14,12 @@ from kbroker.security import tls
 from kbroker.security.certificates import der_of
 from kbroker.security.principals import subject_of
 from kbroker.security.stores import read_keystore, read_truststore
-from kbroker.security.tls import build_client_context, build_server_context
+from kbroker.security.tls import build_client_context
 from kbroker.security.watched_tls import WatchedTls
 from tests.support.java_stores import STORES, store_options
 from tests.support.python_runs import run_python
 from tests.support.storage import ManualClock
-from tests.support.tls import handshake, pem, refusal
+from tests.support.tls import build_server_context, handshake, pem, refusal
 
 
 def options_of(*stores, changed=None):

@@ -14,8 +14,8 @@ from kbroker.errors import StartError
 from kbroker.security.certificates import validity
 from kbroker.security.java_stores import encrypt_key
 from kbroker.security.stores import read_keystore
-from kbroker.security.tls import build_client_context, build_server_context, openssl_suite
-from tests.support.tls import NOTHING_SET, handshake, pem, refusal
+from kbroker.security.tls import build_client_context, openssl_suite
+from tests.support.tls import NOTHING_SET, build_server_context, handshake, pem, refusal
 
 
 @pytest.fixture(scope="module")

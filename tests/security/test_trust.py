@@ -13,8 +13,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kbroker.errors import StartError
 from kbroker.security.certificates import signs_without_being_an_authority
-from kbroker.security.tls import build_client_context, build_server_context
-from tests.support.tls import NOTHING_SET, handshake
+from kbroker.security.tls import build_client_context
+from tests.support.tls import NOTHING_SET, build_server_context, handshake
 from tests.support.trust import ROOT, SIGNS, client_that_sends, issue, options_of
 
 ISSUING = issue("issuing", ROOT, ca=True, usages=SIGNS)

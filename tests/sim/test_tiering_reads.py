@@ -26,6 +26,7 @@ from tests.sim.tiered import (
     two_replicas,
 )
 from tests.sim.transactional import Scene, read_committed
+from tests.support.load_caches import cached_bytes
 from tests.support.raw_share import REJECT, TAKES_LETTERS, configure_request, letters_to
 from tests.support.transactions import Writer
 
@@ -144,7 +145,6 @@ def test_a_consumer_reads_the_archive_and_then_the_log_and_each_object_is_loaded
 
     count = len(blocks(sim))
     assert count + count // 3 + 1 == counters(sim).loads
-    assert archive_of(sim).size == counters(sim).served_bytes
 
 
 def test_a_seek_loads_one_block_and_a_reader_in_sequence_gets_those_of_the_next_index_ahead(sim):
@@ -254,7 +254,8 @@ def test_readers_of_many_partitions_all_finish_within_small_budgets(monkeypatch,
             response = await client.ask(sim[0], request_for(offsets), 12)
             for data in response.responses[0].partitions:
                 values[data.partition_index] += [each.value for each in records_in(data.records)]
-            assert counters(sim).cached_bytes <= 5 * cache.ENTRY_BYTES_MIN
+            tiering = sim.leader_of("t").node.partitions.tiering
+            assert cached_bytes(tiering.blocks, tiering.manifests) <= 5 * cache.ENTRY_BYTES_MIN
         return list(values.values())
 
     with tiered(replicas=[[0]] * partitions) as sim:

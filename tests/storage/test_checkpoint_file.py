@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kbroker.model import TopicPartition
 from kbroker.seams import NotOpened
 from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
-from kbroker.storage.files.text_files import read_offsets
+from kbroker.storage.files.text_files import read_checked_offsets
 from kbroker.storage.health import DirectoryHealth
 from tests.support.memory_disk import MemoryDisk
 from tests.support.storage import ManualClock, ManualThreads, scheduler_on
@@ -55,7 +55,7 @@ class Opened:
 
 def after_power_loss(disk: MemoryDisk) -> dict[str, int]:
     disk.crash("none")
-    return {tp.topic: offset for tp, offset in read_offsets(disk, PATH).items()}
+    return {tp.topic: offset for tp, offset in read_checked_offsets(disk, PATH)[0].items()}
 
 
 @pytest.fixture
@@ -99,9 +99,9 @@ def test_a_write_in_the_background_never_puts_older_content_over_that_of_write_n
 
     opened.set(orders=5)
     opened.file.write_now()
-    assert {ORDERS: 5} == read_offsets(disk, PATH)
+    assert {ORDERS: 5} == read_checked_offsets(disk, PATH)[0]
     while opened.threads.step():
-        assert {ORDERS: 5} == read_offsets(disk, PATH)
+        assert {ORDERS: 5} == read_checked_offsets(disk, PATH)[0]
 
     assert [None] == opened.ends
     assert {"orders": 5} == after_power_loss(disk)
@@ -116,7 +116,7 @@ def test_older_content_does_not_follow_a_write_now_that_failed_after_its_rename(
         opened.file.write_now()
     disk.fail = None
     while opened.threads.step():
-        assert {ORDERS: 5} == read_offsets(disk, PATH)
+        assert {ORDERS: 5} == read_checked_offsets(disk, PATH)[0]
 
     assert {"orders": 5} == after_power_loss(disk)
 
@@ -166,7 +166,7 @@ def test_a_partition_deleted_during_a_write_stays_marked_as_still_in_the_file(di
     opened.file.remove(ORDERS)
     opened.settle()
 
-    assert {ORDERS: 10} == read_offsets(disk, PATH)
+    assert {ORDERS: 10} == read_checked_offsets(disk, PATH)[0]
     assert ORDERS in opened.file.deleted
 
 
@@ -279,5 +279,5 @@ def test_in_any_order_of_events_the_file_holds_what_was_promised(seed: int) -> N
 
 
 def check(disk: MemoryDisk, limits: dict[TopicPartition, int]) -> None:
-    said = read_offsets(disk, PATH)
+    said = read_checked_offsets(disk, PATH)[0]
     assert all(said.get(tp, 0) <= limit for tp, limit in limits.items()), (said, limits)

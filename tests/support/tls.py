@@ -9,7 +9,8 @@ import pytest
 
 from kbroker.config import TlsOptions
 from kbroker.errors import StartError
-from kbroker.security.tls import build_server_context
+from kbroker.security.stores import read_keystore, read_truststore
+from kbroker.security.tls import server_context
 
 NOTHING_SET = TlsOptions(
     client_auth="none",
@@ -26,6 +27,11 @@ NOTHING_SET = TlsOptions(
     key_password=None,
     truststore_password=None,
 )
+
+
+def build_server_context(options: TlsOptions) -> ssl.SSLContext:
+    """Return the TLS context for a listener. Raises StartError if an option is invalid."""
+    return server_context(options, read_keystore(options), read_truststore(options))
 
 
 def pem(keystore, **options):

@@ -8,6 +8,7 @@ from kbroker.bucket.store import BucketUnavailable
 from kbroker.cooperative import Awaited, Scheduler
 from kbroker.replication.tier import ReadCounters
 from kbroker.tiering.cache import LoadCache, Source
+from tests.support.load_caches import cached_bytes
 from tests.support.storage import ManualClock, ManualThreads
 
 MIB = 1 << 20
@@ -58,7 +59,7 @@ def test_loads_beyond_the_budget_wait_in_order_until_a_value_is_read_or_two_seco
     assert "abcde" == scene.loaded
 
     scene.ask("", 0.4)
-    assert ("abcdef", 4 * MIB) == (scene.loaded, scene.counters.cached_bytes)
+    assert ("abcdef", 4 * MIB) == (scene.loaded, cached_bytes(scene.cache))
 
 
 def test_a_reader_that_never_finishes_keeps_another_waiting_for_six_seconds_at_most(scene):
@@ -75,7 +76,7 @@ def test_a_value_larger_than_the_budget_is_loaded_alone_and_no_optional_load_ove
     scene.cache.release("a")
     scene.ask("")
 
-    assert ("alarge", 5 * MIB) == (scene.loaded, scene.counters.cached_bytes)
+    assert ("alarge", 5 * MIB) == (scene.loaded, cached_bytes(scene.cache))
 
 
 def test_optional_loads_take_half_of_the_budget_at_most(scene):
@@ -115,7 +116,7 @@ def test_an_idle_cache_keeps_no_memory_and_no_timer(scene):
     scene.ask("abc")
     scene.ask("", 61)
 
-    assert (0, []) == (scene.counters.cached_bytes, scene.clock.timers)
+    assert (0, []) == (cached_bytes(scene.cache), scene.clock.timers)
 
 
 def test_a_load_behind_hanging_ones_is_given_up_after_a_minute(scene):
@@ -137,7 +138,7 @@ def test_the_load_of_another_user_waits_neither_for_the_queue_nor_for_the_holds_
     scene.ask("abcdefgh", meter=meter_of("shop"))
     scene.ask("xyz", meter=meter_of("pay"))
 
-    assert ("abcdxy", 4 * MIB) == (scene.loaded, scene.counters.cached_bytes)
+    assert ("abcdxy", 4 * MIB) == (scene.loaded, cached_bytes(scene.cache))
 
 
 def test_users_whose_loads_are_read_at_once_take_turns(scene):

@@ -59,7 +59,7 @@ def test_a_stalled_client_loses_its_block_to_another_reader_and_still_gets_every
             )
         with sock, sock.makefile("rb") as stream:
             sock.sendall(b"".join(encode_request(request, 12, 1, "stalled")) * count)
-            eventually(lambda: counters.served_bytes)
+            assert stream.peek(1)
 
             assert values == [each.value for each in broker.records("t")]
 

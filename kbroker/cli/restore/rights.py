@@ -11,7 +11,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.errors import TooOld, raise_error
 from kbroker.client.topic_writer import id_of
 from kbroker.errors import ErrorCode
-from kbroker.protocol.messages.own import RestoreRecordsRequest, Right
+from kbroker.protocol.messages.own import AcceptLossRequest, RestoreRecordsRequest, Right
 from kbroker.security.acls import Operation, Resource
 
 
@@ -33,9 +33,10 @@ async def require(
     The user needs ALTER on the cluster, WRITE and the `on_topic` operations on the target topic, and READ on `groups`.
     """
     connection = await cluster.any()
-    if not connection.offers(RestoreRecordsRequest):
+    # A broker without AcceptLoss would ignore `rights`, and the restore could then be denied after the copy.
+    if not connection.offers(AcceptLossRequest):
         raise TooOld(
-            f"the broker at {connection.address} cannot restore topics. This requires kbroker 0.11 or later"
+            f"the broker at {connection.address} cannot restore topics. This requires kbroker 0.12 or later"
         )
     rights = [
         Right(operation=each, resource_type=Resource.TOPIC, name=wish.target)

@@ -65,13 +65,11 @@ def put_in_place(disk: Disk, path: str) -> None:
     disk.rename(path + TEMPORARY, path)
 
 
-def read_offsets(disk: Disk, path: str) -> dict[TopicPartition, int]:
-    """Read an offset checkpoint. A missing file counts as empty. Raises ValueError if the file is malformed."""
-    return read_checked_offsets(disk, path)[0]
-
-
 def read_checked_offsets(disk: Disk, path: str) -> tuple[dict[TopicPartition, int], bool]:
-    """Read an offset checkpoint as `read_offsets` does, and tell whether it has a checksum."""
+    """Read an offset checkpoint, and tell whether it has a checksum.
+
+    A missing file counts as empty. Raises ValueError if the file is malformed.
+    """
     offsets, lines = {}, _lines(disk, path)
     checked = bool(lines and _CHECKSUM_LINE.fullmatch(lines[-1]))
     if checked and lines[-1] != _checksum_line(lines[:-1]):

@@ -16,12 +16,12 @@ from kbroker.errors import StartError
 from kbroker.security.sasl.exchange import Accepted, Deferred
 from kbroker.security.sasl.jwks import KeySet, parse_keys, read_keys
 from kbroker.security.sasl.oauth import OAuthServer
-from kbroker.security.tls import build_server_context
 from tests.security.sasl.tokens import KEY, NOW, OPTIONS, outcome, part
 from tests.support.identity_provider import AUDIENCE, ISSUER, IdentityProvider, jwks_of, new_key, token_of
 from tests.support.java_stores import STORE_PASSWORD, STORES, store_options
 from tests.support.logins import bearer
 from tests.support.storage import ManualClock, ManualThreads
+from tests.support.tls import build_server_context
 
 
 def signed(key=KEY, **claims):
