@@ -21,8 +21,6 @@ RELEASED = Path(__file__).parent / "released" / "kbroker-0.1.0.tgz"
 RENDERED_SECRETS = RELEASED.with_name("kbroker-0.2.0.tgz")
 # `helm package` of a chart whose voters were the first pods, and whose single broker admitted no other.
 FIXED_VOTERS = RELEASED.with_name("kbroker-0.5.0.tgz")
-# `helm package` of a chart that changed its pods' options in place.
-OPTIONS_IN_PLACE = RELEASED.with_name("kbroker-0.9.0.tgz")
 
 SASL = "listeners.client.protocol=SASL_SSL"
 # The local cluster shares the host's disk, which may be nearly full.

@@ -148,6 +148,12 @@ class LocalCluster(Cluster):
         variables = [f"KUBECONFIG={STATE}/kubeconfig", f"KUBECACHEDIR={STATE}/cache", f"PATH={programs.PATH}"]
         return ["nsenter", network, "env", *variables, "NO_PROXY=*", *command]
 
+    def add_image(self, archive: Path) -> None:
+        """Import an image in the format of `docker save` on each node."""
+        for node in NODES:
+            address = f"/proc/{self._processes[node].pid}/root/run/containerd/containerd.sock"
+            run("ctr", "--address", address, "--namespace", "k8s.io", "images", "import", archive)
+
     def give_address(self, namespace: str, service: str) -> None:
         reserved = self.get("-n", namespace, "service", service)["spec"].get("loadBalancerIP")
         ingress = [{"ip": reserved or next(self._addresses)}]

@@ -18,7 +18,6 @@ from typing import Any, NamedTuple
 from kube import Failure
 
 from kbroker import cli
-from kbroker.cli import kafka_tools
 
 CHART = Path("/mnt/chart")
 # Without --wait, Helm runs hooks while the brokers still start. Helm itself gives up after 300 s.
@@ -48,10 +47,8 @@ def wanted() -> Any:
     return json.loads((CHART / "wanted.json").read_text())
 
 
-def attempt(
-    program: str, *arguments: str, shows_progress: bool = False, login: Sequence[str] = ()
-) -> Outcome:
-    """Run kbroker or one of Kafka's tools. With `shows_progress` its stderr goes to the pod's log.
+def attempt(*arguments: str, shows_progress: bool = False, login: Sequence[str] = ()) -> Outcome:
+    """Run a subcommand of kbroker. With `shows_progress` its stderr goes to the pod's log.
 
     `login` has the options for another listener than the client listener.
     """
@@ -64,28 +61,24 @@ def attempt(
         contextlib.redirect_stderr(sys.stderr if shows_progress else stderr),
     ):
         try:
-            code = cli.main(words, "kbroker") if program == "kbroker" else kafka_tools.main([program, *words])
+            code = cli.main(words, "kbroker")
         except SystemExit as end:
             code = end.code
     stdout.seek(0)
     return Outcome(bool(code), stdout.read(), stderr.getvalue())
 
 
-def run(*command: str) -> str:
-    """Return the output of a command. Failure, with that output, if it ends with an error."""
-    outcome = attempt(*command)
-    if outcome.failed:
-        raise Failure(f"{' '.join(command)}\n{outcome.stdout}{outcome.stderr}".strip())
-    return outcome.stdout
-
-
 def kbroker(*arguments: str) -> str:
-    return run("kbroker", *arguments)
+    """Return the output of a command. Failure, with that output, if it ends with an error."""
+    outcome = attempt(*arguments)
+    if outcome.failed:
+        raise Failure(f"kbroker {' '.join(arguments)}\n{outcome.stdout}{outcome.stderr}".strip())
+    return outcome.stdout
 
 
 def cluster_status() -> Any:
     """Return the document of `kbroker cluster status`, also of a cluster that suffers."""
-    outcome = attempt("kbroker", "cluster", "status", "--output=json")
+    outcome = attempt("cluster", "status", "--output=json")
     if not outcome.stdout:
         raise Failure(outcome.stderr.strip())
     return json.loads(outcome.stdout)
@@ -139,7 +132,8 @@ def client_login() -> list[str]:
 def login_options(bootstrap: str, properties: str, password_file: Path) -> list[str]:
     """Join settings with the password, which a ConfigMap must not hold, and return the options that name them."""
     if password_file.exists():
-        password = password_file.read_text("utf-8-sig").rstrip("\r\n")
+        data = password_file.read_bytes()
+        password = data.decode(json.detect_encoding(data)).rstrip("\r\n")
         escaped = "".join(f"\\u{unit}" for unit in password.encode("utf-16-be").hex(" ", 2).split())
         properties += f"sasl.password={escaped}\n"
     with tempfile.NamedTemporaryFile("w", suffix=".properties", delete=False) as file:

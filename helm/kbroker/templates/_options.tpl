@@ -20,7 +20,6 @@ kbroker.admin.port: "9404"
 {{- if and (gt (int .Values.terminationGracePeriodSeconds) 60) (gt $stopSeconds 50) (not $ownStop) }}
 kbroker.stop.timeout.ms: {{ mul $stopSeconds 1000 | quote }}
 {{- end }}
-{{- /* These options become variables, so an older image ignores this one with a warning. */}}
 {{- $ownNotice := or (hasKey (.Values.overrideConfiguration | default dict) "kbroker.stop.notice.ms") (toJson .Values.extraEnvVars | contains "KBROKER_STOP_NOTICE_MS") }}
 {{- $noticeSeconds := include "kbroker.noticeSecondsMax" . | int }}
 {{- if and (lt $noticeSeconds 6) (not $ownNotice) }}

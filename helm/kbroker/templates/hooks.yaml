@@ -50,7 +50,7 @@ metadata:
   {{- include "kbroker.hookMetadata" (list . "-hooks" $events -2) | nindent 2 }}
 data:
   {{- include "kbroker.clientFiles" . | nindent 2 }}
-  {{- include "kbroker.scripts" (list . "preflight.py" "options.py" "start.sh" "notes.py" "rollout.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
+  {{- include "kbroker.scripts" (list . "preflight.py" "options.py" "start.sh" "notes.py" "rollout.py" "versions.py" "credentials.py" "signing.py" "balance.py") | nindent 2 }}
   {{- include "kbroker.founding" . | nindent 2 }}
   server.properties: {{ include "kbroker.properties" . | toJson }}
   wanted.json: {{ dict
@@ -62,7 +62,6 @@ data:
     "selector" (join "," $selector)
     "brokers" $plan.brokers
     "voters" $plan.voters
-    "founders" $plan.founders
     "links" $plan.links
     "replicas" (dig "default.replication.factor" 3 (.Values.overrideConfiguration | default dict) | int)
     "fixedTopics" $fixedTopics
