@@ -247,6 +247,13 @@ def test_readers_of_many_partitions_all_finish_within_small_budgets(monkeypatch,
     monkeypatch.setattr(reads, "MANIFESTS_BYTES_MAX", cache.ENTRY_BYTES_MIN)
     monkeypatch.setattr(finder, "EXCERPTS_BYTES_MAX", 20_000)
     monkeypatch.setattr(finder, "EXCERPT_BYTES_MAX", 0)
+    caches = []
+
+    def new_cache(*arguments, **options):
+        caches.append(cache.LoadCache(*arguments, **options))
+        return caches[-1]
+
+    monkeypatch.setattr(reads, "LoadCache", new_cache)
 
     async def read(client, first):
         values = {(first + index) % partitions: [] for index in range(partitions)}
@@ -254,8 +261,8 @@ def test_readers_of_many_partitions_all_finish_within_small_budgets(monkeypatch,
             response = await client.ask(sim[0], request_for(offsets), 12)
             for data in response.responses[0].partitions:
                 values[data.partition_index] += [each.value for each in records_in(data.records)]
-            tiering = sim.leader_of("t").node.partitions.tiering
-            assert cached_bytes(tiering.blocks, tiering.manifests) <= 5 * cache.ENTRY_BYTES_MIN
+            assert 2 == len(caches)
+            assert cached_bytes(*caches) <= 5 * cache.ENTRY_BYTES_MIN
         return list(values.values())
 
     with tiered(replicas=[[0]] * partitions) as sim:
