@@ -22,7 +22,7 @@ PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 HEAD = """# Configuration
 
 `kbroker start` reads options from a properties file (`--config server.properties`) and from `--set NAME=VALUE`, which
-overrides the file. The file must be encoded in UTF-8, or in UTF-16 with a byte-order mark. Options have the same names,
+overrides the file. The file must be encoded in UTF-8, UTF-16 or UTF-32. Options have the same names,
 types and meanings as in Apache Kafka 4.4.
 
 This page lists the options that kbroker uses. The broker ignores all other Kafka options and the options of Kafka
