@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
@@ -25,6 +25,7 @@ from kbroker.protocol.wire import Message
 from kbroker.testing import external, leaders
 from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
+from kbroker.testing.connections import ConnectionPool, PooledClient
 from kbroker.testing.contents import Address, Contents, Stored, access_to, check_secure_options
 from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
 from kbroker.testing.folders import make_folder, remove_folder
@@ -111,6 +112,7 @@ class Cluster(Contents):
         self.secure = secure
         self._secrets: Secrets | None = None
         self._connector: Connector | None = None
+        self._pool = ConnectionPool(self._connect)
         self._owner = os.getpid()
         self.provided_topics = ProvidedTopics()
 
@@ -188,6 +190,7 @@ class Cluster(Contents):
         """Freeze the given brokers, or all brokers, with SIGSTOP. Their connections stay open but get no responses."""
         for broker in self._chosen(brokers):
             broker.send(signal.SIGSTOP)
+        self._pool.discard()
 
     def resume(self, *brokers: int) -> None:
         """Resume the given paused brokers, or all paused brokers, with SIGCONT."""
@@ -282,11 +285,12 @@ class Cluster(Contents):
             if status not in (None, 0, -signal.SIGTERM):
                 raise RuntimeError(f"broker {broker.id} ended with status {status}:\n{broker.log()[-2000:]}")
 
-    @staticmethod
-    def _end(brokers: list[ClusterBroker], number: signal.Signals) -> list[int | None]:
+    def _end(self, brokers: list[ClusterBroker], number: signal.Signals) -> list[int | None]:
         for broker in brokers:
             broker.send(number)
-        return [broker.reap() for broker in brokers]
+        statuses = [broker.reap() for broker in brokers]
+        self._pool.discard()
+        return statuses
 
     # -- use. These methods connect to each broker's `{port}` as a client, in plaintext unless the cluster is secured.
 
@@ -546,11 +550,10 @@ class Cluster(Contents):
         return self._client_of(self[min(awake)])
 
     def _client_of(self, broker: ClusterBroker) -> ExternalBroker:
-        if self._connector is None:
-            return ExternalBroker(broker.bootstrap_servers)
-        from kbroker.testing.secured_client import SecuredClient
+        return PooledClient(broker.bootstrap_servers, self._pool)
 
-        return SecuredClient(broker.bootstrap_servers, self._connector)
+    def _connect(self, at: Address) -> Wire:
+        return Wire(at) if (connector := self._connector) is None else connector.connect(at)
 
     def _access(self) -> ClientAccess:
         if self.secure and self._secrets is None:
@@ -564,8 +567,7 @@ class Cluster(Contents):
         return awake
 
     def _ask(self, broker: ClusterBroker, request: Message, version: int) -> Any:
-        connect = self._connector.connect if self._connector else Wire
-        with closing(connect((broker.host, broker.port()))) as wire:
+        with self._pool.borrowed((broker.host, broker.port())) as wire:
             return wire.ask(request, version)
 
     def _views(self, topics: list[str]) -> list[MetadataResponse]:

@@ -40,6 +40,7 @@ class ClusterBroker:
         self._folder: Path | None = None
         self._ports: dict[str, socket.socket] = {}
         self._process: subprocess.Popen[bytes] | None = None
+        self._parent = 0  # the id of the process that has launched the broker
         self._announced = False
         self._log_start = 0  # the position in the log file where the latest process's output begins
 
@@ -64,7 +65,16 @@ class ClusterBroker:
     @property
     def running(self) -> bool:
         """Whether the broker's process is alive. A paused broker counts as running."""
-        return self._process is not None and self._process.poll() is None
+        if self._process is None:
+            return False
+        if self._parent == os.getpid():
+            return self._process.poll() is None
+        # A forked child of the test cannot wait for the broker's process, so `poll` would report that it has exited.
+        try:
+            os.kill(self._process.pid, 0)
+        except ProcessLookupError:
+            return False
+        return True
 
     @property
     def pid(self) -> int:
@@ -96,7 +106,7 @@ class ClusterBroker:
         self.reap()
         with folder.with_suffix(".log").open("ab") as log:
             self._folder, self._log_start = folder, log.tell()
-            self._process = spawn(command, stderr=log)
+            self._process, self._parent = spawn(command, stderr=log), os.getpid()
 
     def serves(self, wait_ms: int = 0) -> bool:
         """Return whether the process is running and has printed its ready line. Wait up to `wait_ms` for that line."""

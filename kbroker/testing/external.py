@@ -7,6 +7,7 @@ share groups and topic ids. The exceptions are `apply` and `create_user`, which 
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 import threading
@@ -543,6 +544,8 @@ class Wire:
     """A blocking connection to an external Kafka, with one request at a time."""
 
     def __init__(self, at: Address, tls: ssl.SSLContext | None = None) -> None:
+        self.has_expiring_login = False  # set if the broker will demand a reauthentication
+        self._owner = os.getpid()
         self._broken = False
         self._lock = threading.Lock()  # held during a request, because awaited waits run in other threads
         self._at = at
@@ -585,7 +588,12 @@ class Wire:
         return taken
 
     def ended(self) -> bool:
-        """Return whether either side has closed the connection. By default, Kafka closes it after ten idle minutes."""
+        """Return whether either side has closed the connection. By default, Kafka closes it after ten idle minutes.
+
+        In a forked child, the parent's connections count as ended, because each process could read the other's response.
+        """
+        if self._owner != os.getpid():
+            return True
         with self._lock:
             if self._broken:
                 return True

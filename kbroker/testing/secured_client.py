@@ -1,7 +1,7 @@
-"""The blocking client through which the methods of a secured `Cluster` reach its brokers.
+"""Opens the connections through which the methods of a secured `Cluster` reach its brokers.
 
 A secured cluster has no plaintext listener, so each connection does a TLS handshake and a SCRAM login as the
-administrator. The cluster opens many short connections, so `Connector` keeps the TLS context and the salted password.
+administrator. `Connector` keeps the TLS context and the salted password for the next connection.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from kbroker.config.client_files import ClientAccess
 from kbroker.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from kbroker.security.sasl import scram
 from kbroker.testing.contents import Address
-from kbroker.testing.external import ExternalBroker, Wire
+from kbroker.testing.external import Wire
 from kbroker.testing.text import raise_if_refused
 
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 1, 1  # API versions
@@ -37,6 +37,7 @@ class Connector:
         def send(message: bytes) -> bytes:
             response = wire.ask(SaslAuthenticateRequest(auth_bytes=message), SASL_AUTHENTICATE)
             raise_if_refused(response)
+            wire.has_expiring_login = response.session_lifetime_ms > 0
             return bytes(response.auth_bytes)
 
         try:
@@ -48,14 +49,3 @@ class Connector:
             wire.close()
             raise
         return wire
-
-
-class SecuredClient(ExternalBroker):
-    """An `ExternalBroker` whose connections are authenticated."""
-
-    def __init__(self, bootstrap_servers: str, connector: Connector) -> None:
-        super().__init__(bootstrap_servers)
-        self._connector = connector
-
-    def _connect(self, at: Address) -> Wire:
-        return self._connector.connect(at)
