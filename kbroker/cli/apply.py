@@ -302,6 +302,12 @@ def warning_if_interrupted(plan: Plan) -> Iterator[None]:
         raise
 
 
+def show_progress(provisioner: Provisioner, plan: Plan) -> None:
+    """Print on stderr the outcome of each change of a plan that has failed."""
+    for change in plan.changes:
+        click.echo(printable(f"{provisioner.progress.outcome_of(change).value}: {change}"), err=True)
+
+
 def warn(sentence: str) -> None:
     """Print a warning on stderr."""
     click.echo(f"warning: {printable(sentence)}", err=True)
@@ -334,6 +340,7 @@ async def _confirm_and_apply(session: Session, provisioner: Provisioner, plan: P
     except Outdated:
         raise
     except (KafkaError, ClientError):
+        show_progress(provisioner, plan)
         warn("the changes are incomplete. Fix the error below, and run the command again")
         raise
     if session.json:

@@ -14,6 +14,7 @@ from kbroker.cli.apply import (
     file_options,
     provisioning,
     read_files,
+    show_progress,
     warn,
     warning_if_interrupted,
     without_option,
@@ -201,6 +202,7 @@ async def _apply(provisioner: Provisioner, plan: Plan) -> None:
     except Unconfirmed as error:
         plan.warnings.append(str(error))
     except (KafkaError, ClientError):
+        show_progress(provisioner, plan)
         warn(
             "the import is incomplete. Fix the error below, and run the import again before you copy any "
             "records"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
@@ -177,6 +176,7 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
     """
     from kbroker.cli.fixes import say
     from kbroker.client.groups import delete_group
+    from kbroker.client.tasks import in_portions, or_error
     from kbroker.errors import KafkaError
 
     async with session.cluster() as cluster:
@@ -186,15 +186,11 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
             session.confirm(_deletion_question(groups))
             refusals = {}
         names = [name for name in groups if name not in refusals]
-        results = await asyncio.gather(
-            *(delete_group(cluster, each) for each in names), return_exceptions=True
-        )
+        results = await in_portions(lambda name: or_error(delete_group(cluster, name)), names)
     deleted, failed = [], [f"{name}: {why}" for name, why in refusals.items()]
     for name, result in zip(names, results, strict=True):
         if isinstance(result, KafkaError):
             failed.append(f"{name}: {say(result)}")
-        elif isinstance(result, BaseException):
-            raise result
         else:
             deleted.append(name)
     if deleted or session.json:
@@ -207,18 +203,18 @@ async def _ask_to_delete(session: Session, cluster: Cluster, names: Sequence[str
     """Describe the groups that can be deleted, and ask. Return the reason for each group that must not be deleted."""
     from kbroker.cli.fixes import say
     from kbroker.client.deletions import GroupDeletion, plan_group_deletion
+    from kbroker.client.tasks import each_result, or_error
     from kbroker.errors import KafkaError
 
     refusals: dict[str, str] = {}
 
     async def plan() -> dict[str, GroupDeletion]:
-        plans = {}
-        for name in names:
-            try:
-                if name not in refusals:
-                    plans[name] = await plan_group_deletion(cluster, name)
-            except KafkaError as error:
-                refusals[name] = say(error)
+        plans, left = {}, [name for name in names if name not in refusals]
+        async for name, found in each_result(lambda name: or_error(plan_group_deletion(cluster, name)), left):
+            if isinstance(found, KafkaError):
+                refusals[name] = say(found)
+            else:
+                plans[name] = found
         return plans
 
     session.reach.changes.require_writable()

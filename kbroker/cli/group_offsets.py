@@ -244,10 +244,10 @@ def notices_of_moved_offsets(asked: dict[Place, int], new: dict[Place, int]) -> 
 async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> list[Place]:
     """Return the partitions selected by arguments of the form TOPIC or TOPIC:0,1."""
     found: set[Place] = set()
-    for word in topics:
-        name, colon, listed = word.partition(":")
-        topic = await cluster.topic(name)
-        known = {part.partition_index for part in topic.partitions}
+    words = [word.partition(":") for word in topics]
+    described = {each.name: each for each in await cluster.topics(name for name, _, _ in words)}
+    for name, colon, listed in words:
+        known = {part.partition_index for part in described[name].partitions}
         if not colon:
             found |= {(name, partition) for partition in known}
             continue

@@ -10,6 +10,7 @@ from kbroker.cli.common import Failure
 from kbroker.client import admin, replicas
 from kbroker.client.cluster import Cluster
 from kbroker.client.replication_factor import begin_moves
+from kbroker.client.tasks import in_portions
 
 POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.1, 2.0
 DEFAULT_CONFIG = 5  # the DescribeConfigs source of a config that is not set anywhere
@@ -22,9 +23,8 @@ async def change_replication_factor(cluster: Cluster, name: str | None, factor: 
     """
     told = await cluster.metadata(None if name is None else [name])
     topics = [each for each in told.topics if name is not None or not each.is_internal]
-    for topic in topics:
-        if any(len(each.replica_nodes) > factor for each in topic.partitions):
-            await _check_min_insync(cluster, topic.name or "", factor)
+    shrinking = [each for each in topics if any(len(part.replica_nodes) > factor for part in each.partitions)]
+    await in_portions(lambda topic: _check_min_insync(cluster, topic.name or "", factor), shrinking)
     await begin_moves(cluster, told, topics, factor)
     names, shown, pause = {each.name for each in topics}, 0, POLL_SECONDS_MIN
     while (left := sum(each in names for each, _ in await replicas.moves(cluster))) and wait:

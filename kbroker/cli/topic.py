@@ -155,18 +155,21 @@ async def create(
       kbroker topic create customers -c cleanup.policy=compact
     """
     from kbroker.cli.fixes import say
+    from kbroker.client.tasks import each_result, or_error
     from kbroker.errors import KafkaError
 
     results, refused = [], defaultdict(list)
     async with session.cluster() as cluster:
-        for name in topics:
-            try:
-                results.append(await _create(cluster, name, partitions, replicas, configs, if_not_exists))
-            except KafkaError as error:
+        async for name, result in each_result(
+            lambda name: or_error(_create(cluster, name, partitions, replicas, configs, if_not_exists)),
+            topics,
+        ):
+            if isinstance(result, KafkaError):
                 if len(topics) == 1:
-                    raise
-                refused[say(error)].append(name)
+                    raise result
+                refused[say(result)].append(name)
                 continue
+            results.append(result)
             if not session.json:
                 count = results[-1]["partitions"]
                 words = f"created {name} with {count} partition{'s' * (count != 1)}"

@@ -84,7 +84,7 @@ async def size(session: Session, topics: tuple[str, ...], internal: bool, by_par
     from kbroker.client.log_dirs import disk_use
 
     async with session.cluster() as cluster:
-        found = [await cluster.topic(name) for name in dict.fromkeys(topics)] or [
+        found = await cluster.topics(topics) or [
             each for each in (await cluster.metadata(None)).topics if internal or not each.is_internal
         ]
         disks = await disk_use(cluster)

@@ -70,8 +70,7 @@ async def rates(
       kbroker topic rates orders payments --watch --interval 10
     """
     async with session.cluster() as cluster:
-        for name in topics:
-            await cluster.topic(name)
+        await cluster.topics(topics)
         before = await cluster.retry(lambda: _samples(cluster, topics, internal))
         while True:
             await asyncio.sleep(interval_seconds)

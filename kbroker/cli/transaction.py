@@ -197,7 +197,7 @@ async def find_hanging(session: Session, topics: tuple[str, ...]) -> None:
 
 async def _partitions(cluster: Cluster, names: tuple[str, ...]) -> tuple[list[Place], list[Place]]:
     """Return the partitions with a leader and those without, for the topics in `names` or, if it is empty, all topics."""
-    topics = [await cluster.topic(name) for name in set(names)] or (await cluster.metadata(None)).topics
+    topics = await cluster.topics(names) or (await cluster.metadata(None)).topics
     leaders = {
         (each.name or "", part.partition_index): part.leader_id for each in topics for part in each.partitions
     }

@@ -287,16 +287,24 @@ async def delete(session: Session, names: tuple[str, ...]) -> None:
       kbroker user delete ann
     """
     from kbroker.client import users
+    from kbroker.client.tasks import each_result
+
+    async def delete_user(name: str) -> None:
+        for mechanism in found[name]:
+            await users.delete_credential(cluster, name, mechanism)
 
     async with session.cluster() as cluster:
-        found = {name: await _credentials(cluster, name) for name in names}
+        lookups = each_result(lambda name: _credentials(cluster, name), names)
+        found = {name: credentials async for name, credentials in lookups}
         session.confirm(f"delete the user{'s' * (len(found) != 1)} {', '.join(found)}?")
-        for name, credentials in found.items():
-            for mechanism in credentials:
-                await users.delete_credential(cluster, name, mechanism)
-    session.done(
-        f"deleted {printable(', '.join(found))}", [{"user": name, "deleted": True} for name in found]
-    )
+        deleted = []
+        try:
+            async for name, _ in each_result(delete_user, list(found)):
+                deleted.append(name)
+        finally:
+            if deleted:
+                rows = [{"user": name, "deleted": True} for name in deleted]
+                session.done(f"deleted {printable(', '.join(deleted))}", rows)
 
 
 async def _credentials(cluster: Cluster, name: str) -> dict[str, int]:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from typing import Any
 
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, raise_error
+from kbroker.client.errors import ClientError, error_of, raise_error
+from kbroker.client.tasks import in_portions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import OWN_FEATURE
 from kbroker.protocol.messages.security import (
@@ -36,9 +37,10 @@ UPGRADE = "upgrade all brokers to kbroker 0.6.0 or Kafka 4.4 (metadata.version 4
 
 async def describe(cluster: Cluster, filters: Sequence[AclFilter]) -> list[Acl]:
     """Return the ACLs that match any of the filters, sorted by resource."""
+    connection = await cluster.any()
+    requests = [DescribeAclsRequest(**_fields(wanted)) for wanted in filters]
     found: set[Acl] = set()
-    for wanted in filters:
-        answer = await (await cluster.any()).ask(DescribeAclsRequest(**_fields(wanted)))
+    for answer in await in_portions(connection.ask, requests):
         raise_error(answer)
         found.update(
             Acl(
@@ -121,9 +123,24 @@ def _covers_host(host: str, other: str) -> bool:
 
 
 async def create(cluster: Cluster, acls: Sequence[Acl]) -> None:
-    """Create ACLs, and raise KafkaError for the first rejected ACL.
+    """Create ACLs, and raise KafkaError for the first rejected ACL."""
+    await cluster.retry(lambda: _raise_first(try_create(cluster, acls)))
 
-    If the cluster would ignore any of the ACLs, none is created.
+
+async def delete(cluster: Cluster, acls: Sequence[Acl]) -> None:
+    """Delete exactly these ACLs, and raise KafkaError for the first rejected ACL."""
+    await cluster.retry(lambda: _raise_first(try_delete(cluster, acls)))
+
+
+async def _raise_first(attempt: Awaitable[list[KafkaError | None]]) -> None:
+    for error in filter(None, await attempt):
+        raise error
+
+
+async def try_create(cluster: Cluster, acls: Sequence[Acl]) -> list[KafkaError | None]:
+    """Send one request that creates ACLs, and return the error of each ACL.
+
+    Raises KafkaError, and creates nothing, if the cluster would ignore any of the ACLs.
     """
     for acl in await ignored(cluster, acls):
         why = f"this cluster does not support ACLs for networks such as {acl.host}. To use them, {UPGRADE}"
@@ -140,26 +157,17 @@ async def create(cluster: Cluster, acls: Sequence[Acl]) -> None:
         )
         for acl in acls
     ]
-
-    async def send() -> None:
-        for result in (
-            await (await cluster.controller()).ask(CreateAclsRequest(creations=creations))
-        ).results:
-            raise_error(result)
-
-    await cluster.retry(send)
+    response = await (await cluster.controller()).ask(CreateAclsRequest(creations=creations))
+    return list(map(error_of, response.results))
 
 
-async def delete(cluster: Cluster, acls: Sequence[Acl]) -> None:
-    """Delete exactly these ACLs."""
+async def try_delete(cluster: Cluster, acls: Sequence[Acl]) -> list[KafkaError | None]:
+    """Send one request that deletes exactly these ACLs, and return the error of each ACL."""
     request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_fields(acl)) for acl in acls])
-
-    async def send() -> None:
-        for result in (await (await cluster.controller()).ask(request)).filter_results:
-            for each in (result, *result.matching_acls):
-                raise_error(each)
-
-    await cluster.retry(send)
+    return [
+        next(filter(None, map(error_of, (result, *result.matching_acls))), None)
+        for result in (await (await cluster.controller()).ask(request)).filter_results
+    ]
 
 
 def _fields(wanted: Acl | AclFilter) -> dict[str, Any]:

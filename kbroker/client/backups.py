@@ -14,6 +14,7 @@ from kbroker.client import admin
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import ClientError, Disconnected, TooOld, Unreachable, raise_error
+from kbroker.client.tasks import each_result
 from kbroker.config.tiering import COPY_DISABLE, DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_left_out
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import (
@@ -146,17 +147,19 @@ async def left_out_warnings(cluster: Cluster, changes: Mapping[str, Mapping[str,
     if not (backup.url or is_denied):
         return []
     is_out = partial(is_left_out, keeps_switched_off=backup.keeps_switched_off or is_denied)
-    warnings = []
-    for topic, values in changes.items():
+
+    async def becomes_left_out(topic: str) -> bool:
         before: dict[str, str | None] = {}
         with suppress(KafkaError):  # the config change itself will report a missing topic or permission
             configs = await admin.describe_configs(cluster, admin.TOPIC, topic, list(_BACKUP_KEYS))
             before = {each.name: each.value for each in configs}
-        if is_out({**before, **values}) and not is_out(before):
-            warnings.append(
-                f"topic {topic}: restore points will have none of its records until {COPY_DISABLE} is unset"
-            )
-    return warnings
+        return is_out({**before, **changes[topic]}) and not is_out(before)
+
+    return [
+        f"topic {topic}: restore points will have none of its records until {COPY_DISABLE} is unset"
+        async for topic, is_affected in each_result(becomes_left_out, list(changes))
+        if is_affected
+    ]
 
 
 def left_out_text(topics: Sequence[str]) -> str:

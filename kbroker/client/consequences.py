@@ -17,7 +17,7 @@ Invariants
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -28,6 +28,7 @@ from kbroker.client.commands import ClusterCommands
 from kbroker.client.config_sources import OF_THE_GROUP, OF_THE_TOPIC
 from kbroker.client.errors import ClientError
 from kbroker.client.retention import Values, find_losses
+from kbroker.client.tasks import each_result, in_portions
 from kbroker.config.options import DEAD_LETTER_TOPIC
 from kbroker.config.tiering import DELETE_ON_DISABLE, is_tiered
 from kbroker.config.topic_state import TopicState, follows_source, state_of
@@ -112,8 +113,9 @@ async def consequences_of(
     accepting: dict[str, bool | None] = {  # whether a topic will accept dead letters; None if unknown
         name: takes_dead_letters(configs) for name, configs in (new_topics or {}).items()
     }
-    for change in topics:
-        before = await _configs_before(cluster, change, cluster.short_wait_seconds)
+    async for change, before in each_result(
+        lambda each: _configs_before(cluster, each, cluster.short_wait_seconds), topics
+    ):
         found.warnings.extend(_topic_warnings(change, before or {}, commands))
         if TAKES_DEAD_LETTERS in change.values:
             accepting[change.name] = takes_dead_letters(change.values)
@@ -125,27 +127,38 @@ async def consequences_of(
         found.warnings.extend(await try_lookup(cluster, lookup, cluster.short_wait_seconds) or ())
 
     seconds = None if waits_for_groups else GROUP_LOOKUP_SECONDS
-    for change in changes:
-        if change.kind != admin.GROUP or DEAD_LETTER_TOPIC not in change.values:
-            continue
+    groups = [each for each in changes if each.kind == admin.GROUP and DEAD_LETTER_TOPIC in each.values]
+    unknown = list({_dead_letter_topic(each) for each in groups} - {"", *accepting})
+    lookups = await in_portions(
+        lambda topic: try_lookup(cluster, _accepts_dead_letters(cluster, topic), seconds), unknown
+    )
+    accepting.update(zip(unknown, lookups, strict=True))
+
+    async def check_group(change: ProposedChange) -> tuple[Iterable[str], str | None]:
         before = await _configs_before(cluster, change, seconds)
         former = (before or {}).get(DEAD_LETTER_TOPIC)
-        if topic := (change.values[DEAD_LETTER_TOPIC] or "").strip():
-            if topic not in accepting:
-                accepting[topic] = await try_lookup(cluster, _accepts_dead_letters(cluster, topic), seconds)
+        if topic := _dead_letter_topic(change):
             if (
                 former
                 and former != topic
                 and await try_lookup(cluster, _is_missing(cluster, former), seconds)
             ):
                 former = None  # a topic that does not exist has no dead letters to resend
-            found.warnings.extend(_group_warnings(change.name, former, topic, accepting[topic], commands))
-        elif (former or before is None) and (
-            loss := await _job_loss(cluster, change.name, former, commands, seconds)
-        ):
+            return _group_warnings(change.name, former, topic, accepting[topic], commands), None
+        if former or before is None:
+            return (), await _job_loss(cluster, change.name, former, commands, seconds)
+        return (), None
+
+    async for change, (warnings, loss) in each_result(check_group, groups):
+        found.warnings.extend(warnings)
+        if loss:
             found.job_losses.append(loss)
             found.losing.add((admin.GROUP, change.name))
     return found
+
+
+def _dead_letter_topic(change: ProposedChange) -> str:
+    return (change.values[DEAD_LETTER_TOPIC] or "").strip()
 
 
 def _topic_warnings(

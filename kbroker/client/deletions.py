@@ -25,6 +25,7 @@ from kbroker.client.errors import Denied
 from kbroker.client.groups import committed, describe_group, list_groups
 from kbroker.client.lag import Progress, lags_of
 from kbroker.client.resets import obstacle_of_members
+from kbroker.client.tasks import each_result
 from kbroker.config.topic_state import state_of
 from kbroker.config.topics import TAKES_DEAD_LETTERS, takes_dead_letters
 from kbroker.errors import ErrorCode, KafkaError
@@ -71,7 +72,12 @@ async def topic_deletion_warnings(cluster: Cluster, topics: Sequence[MetadataRes
     """Return the records and offsets that are lost with these topics, and what else depends on the topics."""
     counts = await try_lookup(cluster, _record_counts(cluster, topics), LOOKUP_SECONDS) or {}
     readers, warnings = await _readers(cluster), []
-    for topic in topics:
+
+    async def configs_of(topic: MetadataResponseTopic) -> dict[str, str | None]:
+        lookup = admin.describe_configs(cluster, admin.TOPIC, topic.name or "", [TAKES_DEAD_LETTERS])
+        return {each.name: each.value for each in await try_lookup(cluster, lookup, LOOKUP_SECONDS) or ()}
+
+    async for topic, configs in each_result(configs_of, topics):
         name = topic.name or ""
         if name not in counts:
             warnings.append(f"topic {name}: an unknown number of records will be deleted with it")
@@ -85,10 +91,7 @@ async def topic_deletion_warnings(cluster: Cluster, topics: Sequence[MetadataRes
             warnings.append(f"the committed offsets of {_named('group', losing)} in {name} will be deleted")
         if topic.is_internal:
             warnings.append(f"the brokers store group offsets or transaction state in {name}")
-        configs = await try_lookup(
-            cluster, admin.describe_configs(cluster, admin.TOPIC, name, [TAKES_DEAD_LETTERS]), LOOKUP_SECONDS
-        )
-        if takes_dead_letters({each.name: each.value for each in configs or ()}):
+        if takes_dead_letters(configs):
             warnings.append(
                 f"topic {name} accepts dead letters, so the failed jobs that are recorded in it cannot be resent"
             )

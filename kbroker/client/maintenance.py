@@ -96,9 +96,9 @@ async def elect(cluster: Cluster, topics: Sequence[str], *, unclean: bool) -> di
     """
     named = [
         TopicPartitions(
-            topic=name, partitions=[each.partition_index for each in (await cluster.topic(name)).partitions]
+            topic=topic.name or "", partitions=[each.partition_index for each in topic.partitions]
         )
-        for name in topics
+        for topic in await cluster.topics(topics)
     ]
     request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=named or None)
     return await cluster.retry(partial(_elect, cluster, request))

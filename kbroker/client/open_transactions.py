@@ -89,9 +89,9 @@ async def producers_of(
 
     async def ask_all() -> dict[Place, list[ProducerState]]:
         by_broker: dict[int, dict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
-        for topic, partition in places:
-            node = await cluster.leader_id(topic, partition) if broker is None else broker
-            by_broker[node][topic].append(partition)
+        for node, some in (await cluster.by_leader(places) if broker is None else {broker: places}).items():
+            for topic, partition in some:
+                by_broker[node][topic].append(partition)
         answers = await all_of(ask(node, topics) for node, topics in by_broker.items())
         return {place: producers for answer in answers for place, producers in answer.items()}
 

@@ -25,6 +25,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
@@ -34,6 +35,7 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.config_sources import OF_ALL_BROKERS, OF_THE_BROKER, OF_THE_TOPIC
 from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.log_dirs import disk_use
+from kbroker.client.tasks import each_result, in_portions
 from kbroker.client.tiers import tiers_of
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.options import BadValue
@@ -168,21 +170,21 @@ async def _cuts_by_topics(cluster: Cluster, changes: Mapping[str, Values]) -> li
 async def _by_untiering(cluster: Cluster, changes: Mapping[str, Values]) -> dict[str, str]:
     """Return a warning for each topic that disables tiering and may have records that exist only in the bucket."""
     names = [name for name, new in changes.items() if REMOTE_STORAGE_ENABLE in new and not is_tiered(new)]
-    sentences = {}
-    for name in names:
-        configs = await admin.describe_configs(cluster, admin.TOPIC, name, [REMOTE_STORAGE_ENABLE])
-        if not is_tiered({each.name: each.value for each in configs}):
-            continue
-        tiers = await tiers_of(cluster, [name], cluster.brokers)
-        starts = await admin.known_offsets(cluster, tiers, admin.EARLIEST)
-        deleted = sum(max(tiers[place].local_start - start, 0) for place, start in starts.items())
-        is_counted = len(starts) == len((await cluster.topic(name)).partitions)
-        if deleted or not is_counted:
-            records = f"about {counted(deleted, 'record')}" if is_counted else "all records"
-            sentences[name] = (
-                f"topic {name}: tiering will be disabled, and {records} stored only in the bucket will be deleted"
-            )
-    return sentences
+    return {name: loss async for name, loss in each_result(partial(_untiering_loss, cluster), names) if loss}
+
+
+async def _untiering_loss(cluster: Cluster, name: str) -> str | None:
+    configs = await admin.describe_configs(cluster, admin.TOPIC, name, [REMOTE_STORAGE_ENABLE])
+    if not is_tiered({each.name: each.value for each in configs}):
+        return None
+    tiers = await tiers_of(cluster, [name], cluster.brokers)
+    starts = await admin.known_offsets(cluster, tiers, admin.EARLIEST)
+    deleted = sum(max(tiers[place].local_start - start, 0) for place, start in starts.items())
+    is_counted = len(starts) == len((await cluster.topic(name)).partitions)
+    if is_counted and not deleted:
+        return None
+    records = f"about {counted(deleted, 'record')}" if is_counted else "all records"
+    return f"topic {name}: tiering will be disabled, and {records} stored only in the bucket will be deleted"
 
 
 async def _by_brokers(cluster: Cluster, name: str, values: Values, *, search_tiered: bool) -> list[str]:
@@ -445,9 +447,13 @@ async def _older(
     for cut, age_ms in ages_ms:
         by_age[age_ms] += [place for place in cut.places if place in ends and place not in skipped]
     counts = dict.fromkeys([*by_age.pop(inf, ()), *skipped], 0)
-    for age_ms, places in by_age.items():
+
+    async def search(age_ms: float) -> dict[Place, int]:
         since_ms = max(time.time_ns() // 1_000_000 - int(age_ms), 0)
-        for place, offset in (await admin.known_offsets(cluster, places, since_ms)).items():
+        return await admin.known_offsets(cluster, by_age[age_ms], since_ms)
+
+    for found in await in_portions(search, list(by_age)):
+        for place, offset in found.items():
             first_kept = ends[place] if offset < 0 else min(offset, ends[place])
             counts[place] = max(first_kept - starts[place], 0)
     return counts

@@ -9,8 +9,9 @@ So each leader is asked in two stages:
 2. The reads go to the other offsets first. Every group gets one read before any group gets a second, and assigned
    partitions come before the others. Recent offsets get the reads that are left.
 
-A broker sends a batch whole, however large it is. So each leader gets one Fetch at a time, a response is dropped as soon
-as its first record is known, and the reads stop once the budget's bytes have arrived.
+A broker sends a batch whole, however large it is. So a response is dropped as soon as its first record is known, and the
+reads stop once the budget's bytes have arrived. Each leader first gets one Fetch at a time. To save round trips, that
+number doubles while the remaining budget has room for as many responses of the largest size so far.
 
 Leaders are independent, so one that hangs costs only its own partitions. Metadata reports which topics the user may
 read, so the other topics cause no denials in the audit log. No failure is raised: the result just omits the offset.
@@ -43,6 +44,8 @@ FETCH_BYTES = 4 << 10
 UNSORTED_READS_MAX = 8
 # The default limit on the bytes fetched from one leader. The response that reaches the limit is still used.
 BYTES_PER_BROKER = 16 << 20
+# The maximum number of concurrent reads from one leader, and so of the responses by which it can exceed that limit.
+READS_AT_ONCE_MAX = 16
 
 Spot = tuple[Place, int]  # a partition and a committed offset in it
 
@@ -120,18 +123,30 @@ async def look_up(
             starts = await known_offsets(cluster, places, EARLIEST)
             found.empty.update(place for place, start in starts.items() if start >= uncommitted[place])
             readers = await _readers(cluster, {each.spot[0]: each.end for each in chosen})
-            bytes_left = budget.bytes_per_broker
-            for each in chosen:
-                try:
-                    # Limit each read except the last to half of the budget, so that a read which waits for tiered storage
-                    # leaves time for the reads after it.
-                    async with asyncio.timeout(None if each is chosen[-1] else budget.seconds / 2):
-                        bytes_left -= await _read(readers, each.spot, found, bytes_left, keep_records)
-                except TimeoutError:
-                    await cluster.disconnect(leader)
-                if bytes_left <= 0:
-                    break
+            await read_all(leader, readers, [each.spot for each in chosen])
         del unfinished[leader]
+
+    async def read_all(leader: int, readers: Mapping[str, LogReader], spots: list[Spot]) -> None:
+        bytes_left, at_once = budget.bytes_per_broker, 1
+        sizes: dict[Spot, int] = {}
+
+        async def read(spot: Spot, bytes_max: int) -> None:
+            sizes[spot] = await _read(readers, spot, found, bytes_max, keep_records)
+
+        while spots and bytes_left > 0:
+            portion, spots = spots[:at_once], spots[at_once:]
+            try:
+                # Limit each read except the last to half of the budget, so that a read which waits for tiered storage
+                # leaves time for the reads after it.
+                async with asyncio.timeout(budget.seconds / 2 if spots or len(portion) > 1 else None):
+                    await all_of(read(spot, bytes_left // len(portion)) for spot in portion)
+            except TimeoutError:
+                await cluster.disconnect(leader)
+                # Responses arrive in order, so the first unfinished read may have delayed the others.
+                spots[:0] = [spot for spot in portion if spot not in sizes][1:]
+            bytes_left = budget.bytes_per_broker - sum(sizes.values())
+            room = bytes_left // max([1, *sizes.values()])
+            at_once = max(1, min(2 * at_once, READS_AT_ONCE_MAX, room))
 
     with suppress(TimeoutError, KafkaError, ClientError):
         async with asyncio.timeout(budget.seconds):

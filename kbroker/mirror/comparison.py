@@ -17,12 +17,13 @@ from uuid import UUID
 from kbroker.client import admin
 from kbroker.client.admin import Place
 from kbroker.client.commands import ClusterCommands
+from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, state_of
 from kbroker.mirror import batches, notes, promotion_record, reports
 from kbroker.mirror.batches import Diverged
 from kbroker.mirror.group_facts import Scope
 from kbroker.mirror.reports import Extent, Freshness, TopicFacts, TopicReport
-from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topic_sync import Survey
 from kbroker.mirror.topics import NEW, Topic
 from kbroker.seams import Clock

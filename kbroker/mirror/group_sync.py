@@ -16,6 +16,7 @@ from typing import NamedTuple
 from kbroker.client import groups, share_offsets
 from kbroker.client.admin import Place
 from kbroker.client.group_kinds import DEAD, SHARE
+from kbroker.client.tasks import in_portions
 from kbroker.client.topic_writer import id_of
 from kbroker.config.topic_state import is_mirror_group
 from kbroker.errors import ErrorCode
@@ -37,7 +38,7 @@ from kbroker.mirror.outside import OutsideReader
 from kbroker.mirror.promotion_record import AtSource
 from kbroker.mirror.reports import FAILING, GroupReport
 from kbroker.mirror.selection import Selection
-from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.written_offsets import PREFIX, Written
 from kbroker.observe import logs
 from kbroker.protocol.messages.groups import ListedGroup
@@ -341,7 +342,8 @@ class GroupSync:
 
         Deleting a topic deletes its group offsets, which must not be mistaken for an offset reset.
         """
-        return all([await self._source.call(id_of, name) == scope.source_ids[name] for name in names])
+        ids = await in_portions(lambda name: self._source.call(id_of, name), list(names))
+        return ids == [scope.source_ids[name] for name in names]
 
     async def _use(self, places: Collection[Place], group: ListedGroup) -> Use:
         try:

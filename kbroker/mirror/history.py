@@ -24,13 +24,14 @@ from typing import NamedTuple
 from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.hidden_topics import can_hide_topics
+from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, is_mirror_group, state_of
 from kbroker.mirror import promotion_record
 from kbroker.mirror.group_reasons import reset_to_beginning
 from kbroker.mirror.promotion_record import Record
 from kbroker.mirror.reports import some_names
 from kbroker.mirror.selection import REWIND_GROUP, Selection, option_for
-from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topics import Topic
 from kbroker.sizes import counted
 

@@ -15,6 +15,7 @@ from collections.abc import Collection, Mapping
 from kbroker.client import admin, groups, share_offsets
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
+from kbroker.client.tasks import each_result
 from kbroker.mirror.group_facts import Choice, GroupFacts, Kind, Outside, Scope, share_progress, share_start
 from kbroker.mirror.history import History
 from kbroker.mirror.promotion_record import AtSource, Movement, movement_in
@@ -74,8 +75,8 @@ class OutsideReader:
             starts = await self._target.offsets(
                 [at for at in places if at in ours or at in promoted], admin.EARLIEST
             )
-            for name in {name for name, _ in starts} & self._copies.keys():
-                found = await self._extents(self._copies[name])
+            copied = sorted({name for name, _ in starts} & self._copies.keys())
+            async for name, found in each_result(lambda name: self._extents(self._copies[name]), copied):
                 certain = sum(max(0, each.source_end) for each in found.values())
                 uncertain[name] = max(0, promoted_end(self._copies[name]) - certain)
                 extents |= found

@@ -23,7 +23,7 @@ from kbroker.client.admin import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.isolation import READ_COMMITTED
 from kbroker.client.open_transactions import producers_of
-from kbroker.client.tasks import all_of
+from kbroker.client.tasks import all_of, in_portions
 from kbroker.config.topic_state import MirrorMark, TopicState, mirror_mark
 from kbroker.mirror import history, marks, offsets, promotion_record, target_only, written_offsets
 from kbroker.mirror.assessment import Assessment, assess
@@ -34,7 +34,7 @@ from kbroker.mirror.left_behind import LeftBehind
 from kbroker.mirror.promotion_record import MISSING, AtSource, Record, RecordedGroup
 from kbroker.mirror.reports import FAILING, GroupReport, Report, TopicReport, about_group, loss_of_deletion
 from kbroker.mirror.selection import Selection
-from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topic_sync import Survey, check_patterns, is_unsettled
 from kbroker.mirror.topics import ONE_TIME, Topic
 from kbroker.observe import logs

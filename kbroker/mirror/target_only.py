@@ -15,12 +15,13 @@ from typing import NamedTuple
 from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.open_transactions import producers_of
+from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, is_mirror_group, mirror_mark
 from kbroker.mirror import notes, written_offsets
 from kbroker.mirror.notes import Note
 from kbroker.mirror.reports import UNFINISHED, UNKNOWN, GroupReport, Report, TopicReport, some_names
 from kbroker.mirror.selection import Selection
-from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topic_sync import check_patterns
 from kbroker.mirror.topics import Topic, stop_reason
 from kbroker.mirror.written_offsets import PREFIX, Written

@@ -19,10 +19,11 @@ from msgspec.structs import replace
 from kbroker.client import groups
 from kbroker.client.admin import Place
 from kbroker.client.groups import Committed
+from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import is_mirror_group
 from kbroker.mirror import notes
 from kbroker.mirror.group_facts import Offset
-from kbroker.mirror.side import Side, SideError, in_portions
+from kbroker.mirror.side import Side, SideError
 from kbroker.observe import logs
 
 logger = logs.get_logger("mirror")

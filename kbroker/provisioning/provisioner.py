@@ -14,6 +14,7 @@ Invariants
 - Nothing changes until the whole file has been validated.
 - An entry is deleted only if the caller saw the deletion in a plan, and only after all other changes are visible. A topic
   that was empty in the plan is deleted only if it is still empty at the last check.
+- After a change has failed, no later batch of changes is started. `progress` has the outcome of each change.
 - A run keeps no state, so running again completes an interrupted run.
 - Success means that the cluster was read back and matched the file. Warnings list what could not be compared.
 """
@@ -40,6 +41,7 @@ from kbroker.provisioning.changes import ALLOW_DELETE, Change, Plan, Step, some_
 from kbroker.provisioning.definitions import EXPORTED_SECTIONS, Topic, WrongDefinition, label_of
 from kbroker.provisioning.files import Files
 from kbroker.provisioning.plan import Choices, make_plan
+from kbroker.provisioning.progress import Progress
 from kbroker.provisioning.reading import read_cluster, why_hidden
 from kbroker.provisioning.state import Login, State
 from kbroker.provisioning.subjects import Subjects
@@ -93,8 +95,7 @@ class Provisioner:
             registry_url=str(registry.settings) if registry else "",
         )
         self._wanted, self._state = files.definitions, State()
-        # The changes made so far. A step's changes are added only after all of them have succeeded.
-        self.made: list[Change] = []
+        self.progress = Progress()
         self._subjects = None if registry is None else Subjects(registry, self._wanted)
         self._skipped: list[str] = []
         if registry is None:
@@ -333,19 +334,17 @@ class Provisioner:
 
     async def _send(self, changes: Sequence[Change]) -> None:
         for step, some in _by_step(changes):
-            existing: set[str] = set()  # topics that another client may have created since the plan
             if step in _OF_REGISTRY:
                 assert self._subjects is not None
-                await self._subjects.apply(step, some)
+                await self._subjects.apply(step, some, self.progress)
             else:
                 try:
-                    existing = await applying.apply(
-                        self._cluster, step, some, self._state, self._passwords.found
+                    await applying.apply(
+                        self._cluster, step, some, self._state, self._passwords.found, self.progress
                     )
                 except applying.Denied as error:
                     right = rights.right_for(error.change, error.code)
                     raise ClientError(self._denial(error.change, [right])) from None
-            self.made += [change for change in some if change.name not in existing]
 
     async def _await_none(self, is_due: Callable[[Change], bool]) -> Plan:
         """Poll the cluster until a fresh plan has no change for which `is_due` is true, and return that plan.

@@ -80,7 +80,7 @@ def apply_file(
                 sharing.created.declared_topics.update(topic.name for topic in files.definitions.topics)
                 plan, existing = await _plan_beside_others(provisioner, cluster, sharing)
                 # Record the created resources even if applying the plan fails halfway.
-                stack.callback(sharing.created.add, provisioner.made, existing)
+                stack.callback(sharing.created.add, provisioner.progress.made, existing)
             if plan.losses:
                 fix = (
                     "delete the topic first"

@@ -18,12 +18,12 @@ import pytest
 
 from kbroker.cli.common import Session
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.protocol.messages.topics import CreateTopicsRequest
+from kbroker.protocol.messages.topics import CreateTopicsRequest, DeleteTopicsRequest
 from kbroker.provisioning import applying, provisioner, subjects
 from kbroker.testing import Broker, Cluster, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD, allow
 from tests.support.failed_jobs import FailedJobs
-from tests.support.failing_requests import How, each_failure
+from tests.support.failing_requests import Failure, How, each_failure
 from tests.support.peers import free_ports
 from tests.support.raw_share import REJECT
 from tests.support.waiting import LIMIT_S, eventually
@@ -406,9 +406,14 @@ def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_ne
         with failure:
             done = applied(AFTER, *ALL_FLAGS, code=None)
 
-        left = actions(applied(AFTER, "--prune", "--dry-run"))
+        left = actions(remaining := applied(AFTER, "--prune", "--dry-run"))
         if done.code:
             assert (1, True, False) == (done.code, bool(failure.request), "matches the file" in done.err)
+            if "the changes are incomplete" in done.err:
+                outcomes = re.findall("(?m)^(done|not done|possibly done): ", done.err)
+                for row, outcome in zip(done.rows, outcomes, strict=True):
+                    is_left = row[:4] in [each[:4] for each in remaining.rows]
+                    assert outcome != ("done" if is_left else "not done"), row
             if left == plan:
                 continue
             assert "the changes are incomplete" in done.err
@@ -419,6 +424,33 @@ def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_ne
             assert ([], plan) == (left, actions(done))
         broker.delete_topic(f"{shop}kept")
         applied(BEFORE, *ALL_FLAGS)
+
+
+def test_a_rejected_deletion_ends_the_run_after_its_batch_and_each_outcome_is_reported(
+    applied, broker, shop, monkeypatch
+):
+    def fail_second_batch(request):
+        failure.is_counting = failure.is_counting or isinstance(request, DeleteTopicsRequest)
+
+    monkeypatch.setattr(applying, "BATCH_MAX", 2)
+    topics = ", ".join(f"{{name: shop.{name}}}" for name in "abcde")
+    applied(f"topics: [{topics}]\n{CI}")
+    failure = Failure(How.REJECTED, 1, only_changes=True)
+    failure.is_counting, failure.before = False, fail_second_batch
+
+    with failure:
+        done = applied(EMPTY, *ALL_FLAGS, code=1)
+
+    assert [
+        "done: delete topic shop.a",
+        "done: delete topic shop.b",
+        "done: delete topic shop.c",
+        "not done: delete topic shop.d",
+        "not done: delete topic shop.e",
+        "not done: delete user shop.ci",
+    ] == [line for line in done.err.splitlines() if "done: " in line]
+    assert "the deletion of topic shop.d was rejected" in done.err
+    assert [f"{shop}d", f"{shop}e"] == [each for each in broker.topics() if each.startswith(shop)]
 
 
 def test_no_failed_request_lets_a_run_prune_a_dead_letter_topic_or_unannounced_records(

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from kbroker.cli import common, questions
+from kbroker.client import tasks
 from kbroker.client.errors import ClientError
 from kbroker.mirror import following, marks, promotion, side
 from kbroker.mirror.group_sync import GroupSync
@@ -85,7 +86,7 @@ def test_topics_partitions_and_groups_in_several_requests_are_all_promoted(
         (promotion, "PARTITIONS_AT_ONCE"),
         (marks, "TOPICS_PER_REQUEST"),
         (side, "TOPICS_PER_REQUEST"),
-        (side, "AT_ONCE"),
+        (tasks, "AT_ONCE"),
     ):
         monkeypatch.setattr(module, limit, 2)
     if is_forced:

@@ -36,8 +36,7 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
         if needs_answer and not any(
             each.topic in topics or not topics for each in await lost_partitions(cluster)
         ):
-            for topic in topics:
-                await cluster.topic(topic)  # raises an error if the topic does not exist
+            await cluster.topics(topics)  # raises an error if a topic does not exist
         else:
             session.confirm(
                 f"accept the data loss in {', '.join(topics) or 'all topics'}, and stop showing the "
@@ -69,8 +68,7 @@ async def reuse_offsets(session: Session, topics: tuple[str, ...]) -> None:
     from kbroker.client.health import some
 
     async with session.cluster() as cluster:
-        for topic in topics:
-            await cluster.topic(topic)
+        await cluster.topics(topics)
         waiting = await maintenance.reuse_offsets(cluster, list(topics), validate_only=True)
         for each in waiting:
             risk = (

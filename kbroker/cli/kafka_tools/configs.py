@@ -16,6 +16,7 @@ from kbroker.cli.kafka_tools.flags import Parser, given, one_of, pair
 from kbroker.cli.output import printable
 from kbroker.client import admin, groups, quotas, users
 from kbroker.client.cluster import Cluster
+from kbroker.client.tasks import each_result
 from kbroker.config.hints import with_cure
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
@@ -196,14 +197,16 @@ async def _describe_configs(cluster: Cluster, flags: Namespace) -> None:
     if asked is not None and asked not in names:
         print(printable(f"The {kind} '{asked}' doesn't exist and doesn't have dynamic config."))
         return
-    for name in names if asked is None else [asked]:
+    async for name, configs in each_result(
+        lambda name: admin.describe_configs(cluster, RESOURCES[kind], name),
+        names if asked is None else [asked],
+    ):
         if name == DEFAULT_ENTITY:
             source = OF_ALL_BROKERS
             print("Default configs for brokers in the cluster are:")
         else:
             source = {"topic": OF_TOPIC, "group": OF_GROUP}.get(kind, OF_BROKER)
             print(printable(f"{'All' if flags.all else 'Dynamic'} configs for {kind} {name} are:"))
-        configs = await admin.describe_configs(cluster, RESOURCES[kind], name)
         for config in sorted(configs, key=lambda config: config.name):
             if flags.all or config.config_source == source:
                 print(printable(_config_line(config)))

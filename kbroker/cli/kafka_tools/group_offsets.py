@@ -23,6 +23,7 @@ from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.positions import BEGINNING, END, Position, offsets_of, within_logs
 from kbroker.client.resets import NothingCommitted, obstacle_to_reset, shifted
+from kbroker.client.tasks import each_result
 from kbroker.config.text import decode_text
 
 TARGETS = (
@@ -123,22 +124,34 @@ def check_reset(flags: Namespace) -> None:
 async def reset(cluster: Cluster, flags: Namespace, store: Store = groups.commit) -> None:
     """Print the new offsets of each group. With --execute, also save them by calling `store`."""
     names = sorted(set(flags.group))
+
+    async def plan(group: str) -> dict[Place, int] | str:
+        return await obstacle_to_reset(cluster, group) or await _new_offsets(cluster, group, flags)
+
+    planned = {}
+    async for group, found in each_result(plan, names):
+        if isinstance(found, str):
+            words = f"Assignments can only be reset if the group '{group}' is inactive, but {found}"
+            print("\nError:", printable(words))
+        elif found:
+            planned[group] = found
+
+    async def save(group: str) -> None:
+        if flags.execute:
+            await store(cluster, group, planned[group])
+
     rows: list[tuple[str, str, int, int]] = []
-    for group in names:
-        if obstacle := await obstacle_to_reset(cluster, group):
-            print(
-                "\nError:",
-                printable(
-                    f"Assignments can only be reset if the group '{group}' is inactive, but {obstacle}"
-                ),
-            )
-            continue
-        offsets = await _new_offsets(cluster, group, flags)
-        if flags.execute and offsets:
-            await store(cluster, group, offsets)
-        rows += [(group, *place, offset) for place, offset in sorted(offsets.items())]
+    try:
+        async for group, _ in each_result(save, list(planned)):
+            rows += [(group, *place, offset) for place, offset in sorted(planned[group].items())]
+    finally:
+        if rows or not planned:  # after a failure, show the groups that were reset
+            _print_offsets(flags, rows)
+
+
+def _print_offsets(flags: Namespace, rows: list[tuple[str, str, int, int]]) -> None:
     if flags.export:
-        one_group = len(names) == 1 and not flags.all_groups
+        one_group = len(set(flags.group)) == 1 and not flags.all_groups
         csv.writer(sys.stdout, lineterminator="\n").writerows(row[1:] if one_group else row for row in rows)
         print()
     else:
@@ -176,8 +189,9 @@ async def _within_logs_with_notices(cluster: Cluster, asked: dict[Place, int]) -
 async def delete(cluster: Cluster, flags: Namespace) -> None:
     """Delete each group's committed offsets for the partitions given with --topic."""
     places = await requested_partitions(cluster, flags.topic)
-    for group in flags.group:
-        errors = await groups.delete_offsets(cluster, group, places)
+    async for group, errors in each_result(
+        lambda group: groups.delete_offsets(cluster, group, places), flags.group
+    ):
         if any(errors.values()):
             print("\nError: The offsets of some partitions were not deleted.\n")
         else:

@@ -25,6 +25,7 @@ from kbroker.cli.output import printable
 from kbroker.client import groups, share_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.group_kinds import SHARE, Description
+from kbroker.client.tasks import each_result, in_portions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import ListedGroup
 
@@ -130,8 +131,11 @@ async def _describe(cluster: Cluster, flags: Namespace) -> None:
     }
     columns, rows_of, nothing = views[one_of(flags, *views, default="--offsets")]
     shown = {name: width for name, width in columns.items() if flags.verbose or not name.endswith("-EPOCH")}
-    for name in sorted(set(flags.group)):
-        rows = [{"GROUP": name, **row} for row in await rows_of(cluster, await _share_group(cluster, name))]
+
+    async def describe(name: str) -> list[Row]:
+        return [{"GROUP": name, **row} for row in await rows_of(cluster, await _share_group(cluster, name))]
+
+    async for name, rows in each_result(describe, sorted(set(flags.group))):
         if rows:
             print()
             print_table(shown, rows)
@@ -180,8 +184,7 @@ async def _state_rows(cluster: Cluster, group: Description) -> list[Row]:
 
 
 async def _delete(cluster: Cluster, flags: Namespace) -> None:
-    for name in flags.group:
-        await _share_group(cluster, name)
+    await in_portions(lambda name: _share_group(cluster, name), flags.group)
     await delete_groups(cluster, flags, SHARE)
 
 
@@ -190,8 +193,9 @@ async def _reset(cluster: Cluster, flags: Namespace) -> None:
 
 
 async def _delete_offsets(cluster: Cluster, flags: Namespace) -> None:
-    for group in flags.group:
-        errors = await share_offsets.delete_start_offsets(cluster, group, flags.topic)
+    async for _, errors in each_result(
+        lambda group: share_offsets.delete_start_offsets(cluster, group, flags.topic), flags.group
+    ):
         rows = [
             {"TOPIC": topic, "STATUS": f"Error: {say(error)}" if error else "Successful"}
             for topic, error in sorted(errors.items())

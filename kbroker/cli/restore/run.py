@@ -37,6 +37,7 @@ from kbroker.client import groups, share_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.health import some
 from kbroker.client.resets import obstacle_to_reset
+from kbroker.client.tasks import in_portions
 from kbroker.client.topic_writer import TopicWriter, id_of
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topics import RETENTION_SUSPENDED
@@ -136,8 +137,7 @@ class _Restore:
             answers = await self._fill(target, configs)
             await targets.keep_sealing_stopped(cluster, target, origin, configs)
             await targets.raise_epochs(cluster, target, origin)
-            for group, saved in offsets.items():
-                await self._commit(group, saved)
+            await in_portions(lambda group: self._commit(group, offsets[group]), list(offsets))
             await target.open_to_clients(cluster)
         except BaseException:
             notice(
@@ -174,8 +174,8 @@ class _Restore:
                 )
             )
         await rights.require(self._cluster, wish, groups=found)
-        for group in found:
-            if (obstacle := await obstacle_to_reset(self._cluster, group)) is not None:
+        for obstacle in await in_portions(lambda group: obstacle_to_reset(self._cluster, group), list(found)):
+            if obstacle is not None:
                 notice(f"the restore is starting, but cannot finish while {obstacle}")
         return found
 

@@ -44,7 +44,7 @@ from kbroker.client.resending.lookups import Records, groups_reading
 from kbroker.client.resending.receipts import Key, Receipts, Sending
 from kbroker.client.resending.report import Report
 from kbroker.client.resending.trust import Targets, is_committed, required_dead_letters
-from kbroker.client.tasks import all_of
+from kbroker.client.tasks import all_of, each_result
 from kbroker.client.topics import cleanup_policy
 from kbroker.client.transactional_producer import Fenced, TransactionalProducer
 from kbroker.errors import ErrorCode, KafkaError
@@ -227,11 +227,9 @@ class Run:
     async def _jobs(self, sent: Mapping[Key, Sending]) -> AsyncGenerator[Job, None]:
         """Yield the records to resend. Count every other outcome in the report, once per original record."""
         targets = await Targets.of(self._cluster, self._group, self._letters)
-        compacted = {
-            topic
-            for topic, count in targets.counts.items()
-            if count and "compact" in (await cleanup_policy(self._cluster, topic) or "")
-        }
+        existing = [topic for topic, count in targets.counts.items() if count]
+        policies = each_result(lambda topic: cleanup_policy(self._cluster, topic), existing)
+        compacted = {topic async for topic, policy in policies if "compact" in (policy or "")}
         judge = Judge(self._choice, sent, compacted)
         originals, copies = Records(self._cluster), Records(self._cluster)
         for original, letters in sorted(self._letters.items()):

@@ -24,6 +24,7 @@ from kbroker.client.groups import describe_group
 from kbroker.client.log_reader import Kind
 from kbroker.client.resending.receipts import count_partitions
 from kbroker.client.share_offsets import start_offsets
+from kbroker.client.tasks import each_result
 from kbroker.protocol.messages.own import DescribeDeadLettersRequest
 
 
@@ -39,7 +40,8 @@ class Targets(NamedTuple):
         starts = await start_offsets(cluster, group)
         read = frozenset(place for place, start in starts.items() if start.offset is not None)
         topics = {topic for topic, _ in read} & {original.topic for original in originals}
-        return cls(read, {topic: await count_partitions(cluster, topic) for topic in topics})
+        counts = each_result(lambda topic: count_partitions(cluster, topic), sorted(topics))
+        return cls(read, {topic: count async for topic, count in counts})
 
     def place_for(self, original: Original) -> Place | None:
         """Return the partition to which a failed record is resent, or None if the group does not read that partition."""

@@ -261,15 +261,20 @@ class Registry:
 
         Return the schema id and the version. The version is None if it cannot be looked up.
         """
-        path, query = f"/subjects/{_segment(subject)}", "?normalize=true" * normalize
+        id = await self.add(subject, schema, normalize=normalize)
+        path = f"/subjects/{_segment(subject)}" + "?normalize=true" * normalize
+        try:
+            return id, (await self._call("POST", path, Stored, schema)).version
+        except RegistryRefusal:  # the schema is registered even if its version cannot be looked up
+            return id, None
+
+    async def add(self, subject: str, schema: NewSchema, *, normalize: bool) -> int:
+        """Register a schema as `register` does, but return only its id, which saves a request."""
         # This POST changes the registry, so check the read-only setting here. `_call` skips that check for POST, because
         # all other POST requests only look up or compare schemas.
         self.settings.changes.admit(Effect.ADMIN)
-        id = (await self._call("POST", f"{path}/versions{query}", _Id, schema)).id
-        try:
-            return id, (await self._call("POST", path + query, Stored, schema)).version
-        except RegistryRefusal:  # the schema is registered even if its version cannot be looked up
-            return id, None
+        path = f"/subjects/{_segment(subject)}/versions" + "?normalize=true" * normalize
+        return (await self._call("POST", path, _Id, schema)).id
 
     async def version_with(self, subject: str, schema: NewSchema) -> int | None:
         """Return the subject's version that has this schema, or None if there is no such version."""
