@@ -19,7 +19,7 @@ def test_the_results_of_a_portion_come_before_its_first_error_and_no_later_porti
 
     async def collect():
         async for each in each_result(work, range(9), at_once=3):
-            results.append(each)
+            results.append(each)  # noqa: PERF401 - a comprehension would lose the results
 
     with pytest.raises(ValueError, match="3"):
         asyncio.run(collect())
