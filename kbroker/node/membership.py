@@ -35,6 +35,7 @@ from kbroker.node import lone_founder, startup, stored_acls, waiting
 from kbroker.node.asking import Asking
 from kbroker.node.backups import check_encryption, check_new_broker_has_bucket, warn_of_missing_url
 from kbroker.node.changes import Changes
+from kbroker.node.old_peers import OldPeers
 from kbroker.node.precedence import Precedence
 from kbroker.node.registration import Registration, note_removed_log
 from kbroker.node.restore.restoring import Restoring
@@ -78,6 +79,7 @@ class Membership:
     registration: Registration
     _heartbeats: Heartbeats
     _catch_up: CatchUp
+    _old_peers: OldPeers
     _eviction_guard: EvictionGuard
 
     def __init__(
@@ -233,6 +235,7 @@ class Membership:
             has_partitions=bool(opened.partitions),
             stop_serving=self._stop_serving,
         )
+        self._old_peers = OldPeers(self.log, self.links, self._asking, self._clock)
         self.controller_host = ControllerHost(
             self.log, self.links, settings=self._settings, clock=self._clock, queue=self._scheduler.background
         )
@@ -281,6 +284,8 @@ class Membership:
         )
         await self._ask(self.log.barrier)
         startup.check_level(self.log.state)
+        await self._old_peers.check()
+        self._old_peers.watch()
         check_encryption(self._settings, self.log.state)
         if self.links.has_bucket(self.log.leader):
             check_new_broker_has_bucket(self._settings, self.log.state, controller=self.log.leader)

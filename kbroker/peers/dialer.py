@@ -78,7 +78,7 @@ class Dialer:
 
     @property
     def has_asked_all(self) -> bool:
-        """Whether the first connection attempt has finished for each seed, and for each broker passed to `start`."""
+        """Whether the first connection attempt has finished for each seed, and each broker passed to `start` or `ask`."""
         return not self._unasked
 
     def start(self, known: Iterable[int]) -> None:
@@ -88,6 +88,12 @@ class Dialer:
             self._ask_seed(seed, 0)
         if self._book.is_configured(self._node_id):
             self.reach(self._node_id, self._checked_own_address)
+
+    def ask(self, peers: Iterable[BrokerId]) -> None:
+        """Start connecting to these peers. `has_asked_all` waits for a first attempt to each of them."""
+        for peer in peers:
+            self._unasked.add(peer)
+            self.look_for(peer)
 
     def want(self, brokers: Iterable[int], *, searching: bool) -> None:
         """Stay connected to `brokers`.
