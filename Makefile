@@ -73,7 +73,8 @@ MACOS_TESTS := tests/macos tests/readme tests/net tests/peers/test_links.py test
 # The unit tests that use the compiled modules most. CI runs them on both builds.
 HOT_PATH_TESTS := tests/net tests/replication tests/coordination tests/transactions \
 	$(patsubst %,tests/protocol/test_%.py,record_fields validation) $(patsubst %,tests/server/test_%.py,large_requests decompression_queue fetch_decoder) \
-	$(patsubst %,tests/testing/faults/test_%.py,requests events) $(patsubst %,tests/node/test_%.py,slow_logs cold_reads)
+	$(patsubst %,tests/testing/faults/test_%.py,requests events) $(patsubst %,tests/node/test_%.py,slow_logs cold_reads) \
+	tests/cli/records $(patsubst %,tests/client/test_%.py,producer decoding) tests/cli/test_produce_and_consume.py
 COMPAT_TESTS ?= tests/compat
 SIM_TESTS ?= tests/sim
 UNIT_TESTS ?= tests $(addprefix --ignore=tests/,sim compat faults image kubernetes browser readme)

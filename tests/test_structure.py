@@ -188,9 +188,11 @@ KEPT_OUT = (
 
 def test_a_start_leaves_heavy_packages_out(tmp_path):
     """In a process of its own: a broker that serves, and then looks at what it has loaded."""
+    # Importing one of these would load the tools' whole shared library in the compiled build.
+    of_tools = [name for name in compiled_modules() if name.split(".")[1] in ("cli", "client", "schemas")]
     code = (
         "import logging, os, signal, sys\n"  # on Python 3.15, logging loads pathlib
-        f"absent = [name for name in {KEPT_OUT!r} if name not in sys.modules]\n"
+        f"absent = [name for name in {[*KEPT_OUT, *of_tools]!r} if name not in sys.modules]\n"
         "from kbroker.cli import main\n"
         "import kbroker.cli.start as start\n"
         "def look(serving):\n"

@@ -10,6 +10,7 @@ import click
 from kbroker.cli.common import stdout_written
 from kbroker.cli.dumps import indexes, journal, segments, tables
 from kbroker.cli.dumps.common import Damage, Depth, Dump, plain_name
+from kbroker.cli.output import print_lines
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 
 DUMPERS: dict[str, Dump] = {
@@ -106,17 +107,25 @@ def _why_not(path: str) -> str:
 
 def _print(path: str, lines: Iterator[str], *, quiet: bool) -> int:
     """Print the lines, or only the `Damage` lines if `quiet`. Return the number of `Damage` lines."""
-    if not quiet:
-        click.echo(path)
     damaged = 0
-    for line in _until_unreadable(lines):
-        if isinstance(line, Damage):
-            damaged += 1
-            click.echo(f"{path}: DAMAGED {line}")
-        elif not quiet:
-            click.echo(f"  {line}")
-    if quiet and not damaged:
-        click.echo(f"{path}: ok")
+
+    def shown() -> Iterator[str]:
+        nonlocal damaged
+        for line in _until_unreadable(lines):
+            if isinstance(line, Damage):
+                damaged += 1
+                yield f"{path}: DAMAGED {line}"
+            elif not quiet:
+                yield f"  {line}"
+
+    if quiet:
+        for line in shown():  # a finding appears at once, because the next one may be gigabytes away
+            click.echo(line)
+        if not damaged:
+            click.echo(f"{path}: ok")
+    else:
+        click.echo(path)
+        print_lines(shown())
     return damaged
 
 

@@ -41,6 +41,8 @@ _UNPRINTABLE = re.compile(f"[\x00-\x1f{_UNPRINTABLE_ABOVE_C0}]")
 # the newlines between tokens must stay.
 _UNPRINTABLE_JSON = re.compile(f"[{_UNPRINTABLE_ABOVE_C0}]")
 _NAMED = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
+# `print_lines` writes once it holds this much text.
+BLOCK_CHARACTERS = 16 << 10
 
 # The forms of output.
 TERMINAL, PIPE, JSON = "terminal", "pipe", "JSON"
@@ -140,8 +142,23 @@ def show(table: Table, rows: Iterable[Row], *, as_json: bool = False, beside: Ro
         _show_on_terminal(table, list(rows))
     else:
         columns, label = table.in_form(PIPE), [table.label] if table.label else []
-        for row in rows:
-            click.echo("\t".join([*label, *(_cell_in_pipe(column, row) for column in columns)]))
+        print_lines("\t".join([*label, *[_cell_in_pipe(column, row) for column in columns]]) for row in rows)
+
+
+def print_lines(lines: Iterable[str]) -> None:
+    """Print lines that are available without waiting, in blocks. `click.echo` makes system calls for each line."""
+    held: list[str] = []
+    length = 0
+    try:
+        for line in lines:
+            held.append(line)
+            length += len(line) + 1
+            if length >= BLOCK_CHARACTERS:
+                block, held, length = held, [], 0
+                click.echo("\n".join(block))
+    finally:
+        if held:
+            click.echo("\n".join(held))
 
 
 def print_json(value: Any) -> None:
@@ -151,7 +168,7 @@ def print_json(value: Any) -> None:
 
 def printable(text: str) -> str:
     """Return the text with its control characters escaped."""
-    return _UNPRINTABLE.sub(_escape, text)
+    return text if text.isprintable() else _UNPRINTABLE.sub(_escape, text)
 
 
 def printable_lines(text: str) -> str:

@@ -187,23 +187,29 @@ class Reader:
             if self.left == 0 or (end is not None and batch.base_offset >= end):
                 break
             if not batch.is_control and batch.base_offset not in chunk.aborted:
-                await self._write_batch(chunk, batch, end)
+                self._bytes += batch.size
+                if not self._write_whole(chunk, batch, end):
+                    await self._write_selected(chunk, batch, end)
             if self.left != 0:
                 self.written[chunk.place] = batch.next_offset if end is None else min(batch.next_offset, end)
 
-    async def _write_batch(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
-        self._bytes += batch.size
+    def _write_whole(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> bool:
+        """Write a batch if all its records are wanted as they are, and none is damaged. Return whether it was written."""
         whole = batch.base_offset >= chunk.start and (end is None or batch.next_offset <= end)
         is_plain = self._decoding is None and self._search is None
-        if whole and is_plain and (self.left is None or self.left >= batch.count):
-            # If the batch is damaged, fall through to the code below, which writes the records before the damage.
-            with contextlib.suppress(Damaged):
-                self._sink.batch(chunk.place, batch)
-                self.records += batch.count
-                if self.left is not None:
-                    self.left -= batch.count
-                    self.written[chunk.place] = batch.next_offset
-                return
+        if not (whole and is_plain and (self.left is None or self.left >= batch.count)):
+            return False
+        try:
+            self._sink.batch(chunk.place, batch)
+        except Damaged:
+            return False
+        self.records += batch.count
+        if self.left is not None:
+            self.left -= batch.count
+            self.written[chunk.place] = batch.next_offset
+        return True
+
+    async def _write_selected(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
         some, damage = _until_damage(batch, chunk.start, end, self._search)
         if self._search is not None:
             some = await self._search.matching(some, self.left)

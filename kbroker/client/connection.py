@@ -187,9 +187,8 @@ class Connection:
             raise self._failed
 
     def _send(self, parts: list[Any]) -> None:
-        for part in parts:
-            if not self._writer.is_closing():  # asyncio logs a warning for writes to a lost connection
-                self._writer.write(part)
+        if not self._writer.is_closing():  # asyncio logs a warning for writes to a lost connection
+            self._writer.write(b"".join(parts))  # a write for each part would be a system call for each batch
 
     async def _drain(self) -> None:
         try:

@@ -128,3 +128,18 @@ def test_a_wide_table_is_not_cut_on_a_dumb_terminal(capsys, monkeypatch):
     show({"first": TEXT, "last": TEXT}, ("x" * 90, "the end"))
 
     assert "the end" in capsys.readouterr().out
+
+
+def test_lines_are_printed_in_blocks_and_an_error_loses_none_of_them(capsys):
+    printed = []
+
+    def lines():
+        for _ in range(4):
+            yield "x" * (output.BLOCK_CHARACTERS // 3)
+            printed.append(capsys.readouterr().out.count("\n"))
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        output.print_lines(lines())
+
+    assert ([0, 0, 3, 0], 1) == (printed, capsys.readouterr().out.count("\n"))

@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import BinaryIO
 
 # The size limit for files that are read into memory at once: checkpoints, producer snapshots and transaction
@@ -30,7 +31,7 @@ class Depth:
 
     records: bool = False  # decode and show each record
     data: bool = False  # also show each record's key, value and headers
-    verify: bool = False  # check that the record lengths add up to the batch size
+    verify: bool = False  # check that the record lengths add up to the batch size, and show only damage
 
 
 Dump = Callable[[str, Depth], Iterator[str]]
@@ -69,7 +70,12 @@ def parse_number(text: str) -> int | None:
 def time_text(timestamp: int) -> str:
     if not 0 <= timestamp < _TIME_END_MS:
         return str(timestamp)
-    return f"{timestamp}({datetime.fromtimestamp(timestamp / 1000, UTC).isoformat(timespec='milliseconds')[:-6]}Z)"
+    return f"{timestamp}({_second_text(timestamp // 1000)}.{timestamp % 1000:03}Z)"
+
+
+@lru_cache(maxsize=16)  # neighboring records usually have timestamps in the same second
+def _second_text(seconds: int) -> str:
+    return datetime.fromtimestamp(seconds, UTC).isoformat().removesuffix("+00:00")
 
 
 def length_text(data: bytes | None) -> str:

@@ -111,7 +111,8 @@ def _check_batch(batch: RecordBatch, next_offset: int, depth: Depth) -> Iterator
     try:
         if depth.records:
             for record in decode_records(batch, decompressed_max=BATCH_BYTES_MAX):
-                yield "  " + _describe_record(record, batch, depth)
+                if not depth.verify:
+                    yield "  " + _describe_record(record, batch, depth)
         elif depth.verify:
             check_lengths(batch, BATCH_BYTES_MAX)
     except KafkaError as error:

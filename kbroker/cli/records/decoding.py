@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 # The maximum number of decoding failures reported on stderr. Later failures are printed as hex without a notice.
 NOTICES_MAX = 5
+# Decoded records are written once they exceed this size, because a compressed value may expand to megabytes.
+HELD_BYTES_MAX: Final = 64 << 10
 _LINE_END = re.compile(r"[\r\n]\s*")  # valid JSON has line breaks only between tokens, so they can be removed
 
 
@@ -46,38 +48,52 @@ class Decoding:
         self._notices, self._has_hinted = 0, False
 
     async def write(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
-        """Decode and write records one at a time, because a compressed value may expand to megabytes."""
+        """Decode records, and pass all of them to the sink before returning."""
         # Each batch gets a new lookup, so that a schema that could not be fetched can be requested again.
         schemas = self._catalog.lookup(say) if self._catalog else None
         decoder = RecordDecoder(
             place[0], key_as=self._key_as or AUTO, value_as=self._value_as or AUTO, schemas=schemas
         )
-        chosen = (("key", self._key_as, decoder.key), ("value", self._value_as, decoder.value))
-        decoders = [(name, decode) for name, form, decode in chosen if form is not None]
-
-        def parts_of(record: Record) -> dict[str, Decoded]:
-            return {name: each for name, decode in decoders if (each := decode(record)) is not None}
-
+        held: list[Record] = []
+        held_bytes = 0
         for record in records:
             try:
-                parts = parts_of(record)
+                key, value = self._parts(decoder, record)
             except NotFetched:
-                parts = await with_schemas(partial(parts_of, record))
-            texts, fields = {"key": record.key, "value": record.value}, {}
-            for name, decoded in parts.items():
-                self._report(place, record, name, decoded)
-                if isinstance(self._sink, Json):
-                    texts[name], described = _for_json(
-                        name, decoded, getattr(record, name), has_registry=schemas is not None
-                    )
-                    fields.update(described)
-                else:
-                    texts[name] = _line(decoded)
-            readable = record._replace(key=texts["key"], value=texts["value"])
+                self._sink.some(place, batch, held)  # the registry may be slow, or fail
+                held, held_bytes = [], 0
+                key, value = await with_schemas(partial(self._parts, decoder, record))
+            if key is not None:
+                self._report(place, record, "key", key)
+            if value is not None:
+                self._report(place, record, "value", value)
             if isinstance(self._sink, Json):
-                self._sink.one(place, readable, fields)
-            else:
-                self._sink.some(place, batch, [readable])
+                self._write_json(self._sink, place, record, key, value)
+                continue
+            key_text = record.key if key is None else _line(key)
+            value_text = record.value if value is None else _line(value)
+            held.append(Record(record.offset, record.timestamp, key_text, value_text, record.headers))
+            held_bytes += len(key_text or b"") + len(value_text or b"")
+            if held_bytes > HELD_BYTES_MAX:
+                self._sink.some(place, batch, held)
+                held, held_bytes = [], 0
+        self._sink.some(place, batch, held)
+
+    def _parts(self, decoder: RecordDecoder, record: Record) -> tuple[Decoded | None, Decoded | None]:
+        key = None if self._key_as is None else decoder.key(record)
+        return key, None if self._value_as is None else decoder.value(record)
+
+    def _write_json(
+        self, sink: Json, place: Place, record: Record, key: Decoded | None, value: Decoded | None
+    ) -> None:
+        key_text, value_text, has_registry = record.key, record.value, self._catalog is not None
+        fields: dict[str, object] = {}
+        if key is not None:
+            key_text, fields = _for_json("key", key, key_text, has_registry=has_registry)
+        if value is not None:
+            value_text, described = _for_json("value", value, value_text, has_registry=has_registry)
+            fields.update(described)
+        sink.one(place, Record(record.offset, record.timestamp, key_text, value_text, record.headers), fields)
 
     def _report(self, place: Place, record: Record, name: str, decoded: Decoded) -> None:
         reason = decoded.reason
@@ -93,8 +109,8 @@ class Decoding:
 
 
 def _for_json(
-    part: str, decoded: Decoded, stored: bytes, *, has_registry: bool
-) -> tuple[bytes, dict[str, object]]:
+    part: str, decoded: Decoded, stored: bytes | None, *, has_registry: bool
+) -> tuple[bytes | None, dict[str, object]]:
     """Return the text of the "key" or "value" (`part`) in a JSON line, and the fields that describe it."""
     fields: dict[str, object] = {f"{part}_format": [*decoded.steps, decoded.form.value]}
     if not decoded.steps and decoded.form is not Form.HEX:
@@ -115,4 +131,8 @@ def _for_json(
 
 def _line(decoded: Decoded) -> bytes:
     text = decoded.text
-    return (_LINE_END.sub(" ", text.strip()) if decoded.form is Form.JSON else text).encode()
+    if decoded.form is Form.JSON:
+        text = text.strip()
+        if "\n" in text or "\r" in text:
+            text = _LINE_END.sub(" ", text)
+    return text.encode()

@@ -38,7 +38,7 @@ _ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{1,2})|(0[0-7]{0,3}|[1-9][0-9]{0,2})|(
 _NAMED = {b"n": b"\n", b"r": b"\r", b"t": b"\t"}
 
 
-def parse_format(text: str, show: Callable[[bytes], bytes] = bytes) -> list[bytes | Part]:
+def parse_format(text: str, show: Callable[[bytes], bytes] | None = None) -> list[bytes | Part]:
     """Split a format string into literal bytes and functions that each render one field of a record.
 
     `show` is applied to keys, values and headers. Raises ValueError for an unknown token.
@@ -51,7 +51,7 @@ def parse_format(text: str, show: Callable[[bytes], bytes] = bytes) -> list[byte
         elif token == "%":
             found.append(b"%")
         elif token in DATA:
-            found.append(_shown(DATA[token], show))
+            found.append(DATA[token] if show is None else _shown(DATA[token], show))
         elif token in OTHERS:
             found.append(OTHERS[token])
         else:

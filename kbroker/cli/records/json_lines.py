@@ -1,4 +1,4 @@
-"""Converts JSON lines to records for `produce --input json`, and explains how to correct an invalid line.
+"""Converts JSON lines to records for `produce --input json`. `json_fields` declares the fields of a line.
 
 A line from `kbroker consume` may have a decoded key or value. Such a line is copied exactly or refused: a part that was
 decoded with a schema keeps its type and value, and any other part keeps its bytes.
@@ -6,17 +6,16 @@ decoded with a schema keeps its type and value, and any other part keeps its byt
 
 from __future__ import annotations
 
-import re
 from base64 import b64decode
 from binascii import Error as NotBase64
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import msgspec
 
 from kbroker import nesting
-from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
+from kbroker.cli.records.json_fields import Line, Texts, why_not
 from kbroker.cli.records.old_records import LIKE_SECONDS, OldRecords
 from kbroker.cli.records.sources import Encoder, now_ms, send_records
 from kbroker.client.decoding import plain
@@ -31,50 +30,9 @@ from kbroker.protocol.records import Headers, Record
 if TYPE_CHECKING:
     from kbroker.client.schemas.encoding import Encoder as SchemaEncoder
 
-Texts = dict[str, str | None] | list[tuple[str, str | None]]
-
-
-class Line(msgspec.Struct, forbid_unknown_fields=True):
-    """A record as a line of JSON. A `value` or `key` that is neither a string nor null is sent as JSON text.
-
-    Unknown fields are rejected, because a misspelled `value` would otherwise produce a tombstone.
-    """
-
-    value: msgspec.Raw = msgspec.Raw(b"null")
-    key: msgspec.Raw = msgspec.Raw(b"null")
-    value_base64: str | None = None
-    key_base64: str | None = None
-    headers: Texts = msgspec.field(default_factory=dict)
-    headers_base64: Texts = msgspec.field(default_factory=dict)
-    binary_headers: tuple[tuple[str, str | None], ...] = ()  # both the names and the values are in base64
-    partition: int | None = None
-    # As in Kafka, -1 means that the record has no timestamp.
-    timestamp: Annotated[int, msgspec.Meta(ge=-1, le=(1 << 63) - 1)] | None = None
-    # `topic` and `offset` are accepted because `consume` writes them, but they are ignored.
-    topic: msgspec.Raw = msgspec.Raw(b"null")
-    offset: msgspec.Raw = msgspec.Raw(b"null")
-    # For a decoded key or value, `consume` adds the decoding steps, the name of the type within the schema, that
-    # type's fingerprint, and the reason if the text does not represent all of the data.
-    key_format: tuple[str, ...] = ()
-    value_format: tuple[str, ...] = ()
-    key_type: str = ""
-    value_type: str = ""
-    key_fingerprint: str = ""
-    value_fingerprint: str = ""
-    key_incomplete: str = ""
-    value_incomplete: str = ""
-
-
-_UNDECODED = Line()
-# The suffixes of the fields that people do not write.
-_DESCRIPTIONS = ("_format", "_type", "_fingerprint", "_incomplete")
+_UNDECODED: Final = Line()
+_decode_string: Final = msgspec.json.Decoder(str).decode
 _RAW_COPY = "Run consume without --schema-registry, --key-as and --value-as to copy the original bytes"
-
-# Field names that other tools use, mapped to the name that the error message suggests instead.
-ELSEWHERE = {
-    **dict.fromkeys(("payload", "message", "data", "body"), "value"),
-    **dict.fromkeys(("ts", "time"), "timestamp"),
-}
 
 
 class JsonSource:
@@ -131,7 +89,7 @@ class JsonSource:
             )
         if self._repartition or self._partition is not None:
             partition = self._partition
-        record = Record(-1, timestamp, key, value, (*self._headers, *headers))
+        record = Record(-1, timestamp, key, value, self._headers + tuple(headers))
         if self._encoders or line.key_format or line.value_format:
             record = self._rebuilt(self._rebuilt(record, "key", line, number), "value", line, number)
         return record, partition
@@ -222,79 +180,6 @@ def _format_of(part: str, formats: Sequence[str], encoder: Encoder | None, numbe
     raise BadLine(number, f"has a {part} {words}")
 
 
-def why_not(text: bytes, error: Exception) -> str:
-    """Return why a line is not a record in JSON, and how to correct it."""
-    if isinstance(error, kcat_lines.NotStored):
-        return str(error)
-    try:
-        text.decode()
-    except UnicodeDecodeError as wrong:
-        byte = f"0x{text[wrong.start]:02x}"
-        return (
-            f"it is not valid UTF-8 (byte {byte}), and may be Latin-1 or Windows-1252. Save the file as UTF-8"
-        )
-    text = text.strip()
-    if text.startswith(b"["):
-        return "it starts an array. To put each object on its own line, run `jq -c '.[]' FILE`"
-    if not text.startswith(b"{"):
-        return 'expected an object such as {"value": "x"}. If each line is a plain value, omit --input json'
-    unknown = re.fullmatch(r"Object contains unknown field `(.*)`", str(error), re.DOTALL)
-    if unknown is not None:
-        if unknown[1] == "tstype":
-            return (
-                "a line from kcat -J must have a payload field and no value field. For a tombstone, use "
-                '"payload": null'
-            )
-        if b'"tstype"' in text:
-            return f"the kcat -J format has no field {unknown[1]!r}. Remove the field"
-        if unknown[1] in Line.__struct_fields__:  # only kcat's format does not have such a field
-            return (
-                f"a line with a payload field is read as output of kcat -J, which has no field {unknown[1]!r}. "
-                'Rename payload to value, as in {"value": "x", "timestamp": 1795522981822}'
-            )
-        if unknown[1] in ELSEWHERE:
-            return f"there is no field {unknown[1]!r}. Use {ELSEWHERE[unknown[1]]} instead"
-        names = [each for each in Line.__struct_fields__ if not each.endswith(_DESCRIPTIONS)]
-        near = did_you_mean(unknown[1], names, otherwise=", ".join(names))
-        return f"there is no field {unknown[1]!r}{near}"
-    if isinstance(error, NotBase64):
-        return f"a base64 field contains invalid base64 ({error})"
-    if re.search(rb"[:,\[]\s*-?(NaN|Infinity)\b", text):
-        return "JSON does not support NaN or Infinity. Use null or a string"
-    if "$.headers" in str(error):
-        return (
-            'each header must have a name and a string value, as in {"headers": {"name": "1"}}, or '
-            '[["name", "1"]]'
-        )
-    if "truncated" in str(error) and _is_json(text):
-        return (
-            "a string contains an unpaired surrogate. An escape such as \\ud83d must be followed by the "
-            "second half of its pair"
-        )
-    if "truncated" in str(error):
-        return "the object continues on the next line. To put each object on one line, run `jq -c . FILE`"
-    if "trailing characters" in str(error):
-        if text.endswith(b","):
-            return "the object is followed by a comma. Remove the comma"
-        return "there is extra text after the object. To put each object on its own line, run `jq -c . FILE`"
-    if "$.timestamp" in str(error) or "$.ts`" in str(error):
-        return "timestamp must be a whole number of milliseconds since 1970"
-    if re.match(rb"\{\s*('|\xe2\x80\x9c)", text):
-        return 'names and strings must be in straight double quotes, as in {"value": "x"}'
-    return str(error)
-
-
-def _is_json(text: bytes) -> bool:
-    """Return whether the standard library can parse `text`. Unlike msgspec, it accepts unpaired surrogates."""
-    import json
-
-    try:
-        json.loads(text)
-    except ValueError:
-        return False
-    return True
-
-
 class TextAndBase64(ValueError):
     """A line specifies its key or value twice, both as text and as base64."""
 
@@ -312,7 +197,7 @@ def bytes_of(raw: msgspec.Raw, base64: str | None, name: str) -> bytes | None:
     if text == b"null":
         return None
     if text[:1] == b'"':
-        return msgspec.json.decode(text, type=str).encode()
+        return _decode_string(text).encode()
     text.decode()  # raises UnicodeError if the JSON text is not valid UTF-8
     return text
 

@@ -53,17 +53,20 @@ class Pairs:
     """Writes each record as a line of key, separator and value."""
 
     def __init__(self, out: BinaryIO, separator: bytes, *, safe: bool) -> None:
-        self._out, self._separator = out, separator
-        self._show = shown if safe else bytes
+        self._out, self._separator, self._safe = out, separator, safe
 
     def batch(self, place: Place, batch: RecordBatch) -> None:
         self.some(place, batch, records_of(batch, body_of(batch)))
 
     def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
-        show, separator = self._show, self._separator
-        lines = [show(record.key or b"") + separator + show(record.value or b"") for record in records]
-        lines.append(b"")
-        self._out.write(b"\n".join(lines))
+        pieces: list[bytes] = []
+        for record in records:
+            key, value = record.key or b"", record.value or b""
+            pieces.append(shown(key) if self._safe else key)
+            pieces.append(self._separator)
+            pieces.append(shown(value) if self._safe else value)
+            pieces.append(b"\n")
+        self._out.write(b"".join(pieces))
 
 
 class Formatted:
@@ -71,7 +74,7 @@ class Formatted:
 
     def __init__(self, out: BinaryIO, text: str, *, safe: bool) -> None:
         self._out = out
-        self._parts = parse_format(text, shown if safe else bytes)
+        self._parts = parse_format(text, shown if safe else None)
 
     def batch(self, place: Place, batch: RecordBatch) -> None:
         self.some(place, batch, records_of(batch, body_of(batch)))
@@ -100,7 +103,9 @@ class Json:
 
     def one(self, place: Place, record: Record, fields: Mapping[str, object]) -> None:
         """Write one record, and add `fields` to its JSON object."""
-        self._write([self._encode({**document(place, record), **fields})])
+        found = document(place, record)
+        found.update(fields)
+        self._write([self._encode(found)])
 
     def _write(self, lines: list[bytes]) -> None:
         if self._safe:

@@ -72,7 +72,9 @@ class Decoded(NamedTuple):
 
     def inside(self, step: str) -> Decoded:
         """Return a copy with `step` added as the outermost encoding."""
-        return self._replace(steps=(step, *self.steps))
+        return Decoded(
+            self.form, self.data, (step, *self.steps), *self[3:]
+        )  # `_replace` is several times slower
 
     def cut(self, size_bytes: int) -> Decoded:
         """Return the result truncated to `size_bytes`."""
