@@ -33,7 +33,8 @@ class Standing(msgspec.Struct, frozen=True, array_like=True):
     # False if the broker must not be part of a new cluster, because it has partitions but no usable metadata log, or
     # because one of its peers already has a Raft log.
     may_form: bool = True
-    # The voters in the broker's journal. Versions before 0.7.0 send none, and their voters are those in `origin`.
+    # The voters in the broker's journal. Versions before 0.7.0 send none, and their voters are those in `origin`. A
+    # starting broker must understand them until it has caught up and refused the rolling upgrade.
     voters: tuple[int, ...] = ()
 
 
