@@ -7,7 +7,6 @@ import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import NamedTuple
 
 from kbroker.client import admin
@@ -146,14 +145,13 @@ async def left_out_warnings(cluster: Cluster, changes: Mapping[str, Mapping[str,
     is_denied = bool(backup.error_code)
     if not (backup.url or is_denied):
         return []
-    is_out = partial(is_left_out, keeps_switched_off=backup.keeps_switched_off or is_denied)
 
     async def becomes_left_out(topic: str) -> bool:
         before: dict[str, str | None] = {}
         with suppress(KafkaError):  # the config change itself will report a missing topic or permission
             configs = await admin.describe_configs(cluster, admin.TOPIC, topic, list(_BACKUP_KEYS))
             before = {each.name: each.value for each in configs}
-        return is_out({**before, **changes[topic]}) and not is_out(before)
+        return is_left_out({**before, **changes[topic]}) and not is_left_out(before)
 
     return [
         f"topic {topic}: restore points will have none of its records until {COPY_DISABLE} is unset"

@@ -42,13 +42,13 @@ def is_tiered(configs: Mapping[str, str | None]) -> bool:
     return _is_true(configs.get(REMOTE_STORAGE_ENABLE))
 
 
-def is_left_out(configs: Mapping[str, str | None], *, keeps_switched_off: bool = True) -> bool:
+def is_left_out(configs: Mapping[str, str | None]) -> bool:
     """Return whether a topic with these overrides has opted out of the backup with COPY_DISABLE.
 
     On a tiered topic, COPY_DISABLE only stops further tiering. Kafka's two-step procedure for disabling tiering leaves
     it set together with DELETE_ON_DISABLE. Such a topic stays in the backup.
     """
-    is_switched_off = keeps_switched_off and _is_true(configs.get(DELETE_ON_DISABLE))
+    is_switched_off = _is_true(configs.get(DELETE_ON_DISABLE))
     return _is_true(configs.get(COPY_DISABLE)) and not (is_tiered(configs) or is_switched_off)
 
 
