@@ -196,8 +196,9 @@ class Lookup:
 
     def get(self, wanted: Wanted) -> Decoder:
         """Return the decoder for an id, or raise NotFetched. After a failed lookup, the decoder raises Undecodable."""
-        if wanted not in self._decoders:
-            self._take(wanted, self._catalog.kept(wanted) or self._why_not_asked())
+        if decoder := self._decoders.get(wanted):
+            return decoder
+        self._take(wanted, self._catalog.kept(wanted) or self._why_not_asked())
         if wanted not in self._decoders:
             raise NotFetched(partial(self._fetch, wanted))
         return self._decoders[wanted]
@@ -241,9 +242,12 @@ class _OfSubject:
 
     def __init__(self, lookup: Lookup, subject: str) -> None:
         self._lookup, self._subject = lookup, subject
+        self._latest = Wanted(-1)  # consecutive records usually have the same id
 
     def get(self, id: SchemaId) -> Decoder:
-        return self._lookup.get(Wanted(id, self._subject if isinstance(id, int) else ""))
+        if id != self._latest.id:
+            self._latest = Wanted(id, self._subject if isinstance(id, int) else "")
+        return self._lookup.get(self._latest)
 
 
 def _is_lasting(error: ClientError) -> bool:

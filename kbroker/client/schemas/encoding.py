@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 
 from kbroker.client.decoding import frames
@@ -48,6 +46,7 @@ class Encoder:
         self._catalog, self._subject = catalog, frames.subject_of(topic, part)
         # For each original schema, the result of `Codec.conversion_from`, or the error of looking for the schema.
         self._conversions: dict[Origin, object] = {}
+        self._frame, self._has_signal_handler = frames.frame_of(id), False
 
     @classmethod
     async def open(cls, catalog: Catalog, part: str, text: str, topic: str) -> Encoder:
@@ -89,10 +88,14 @@ class Encoder:
         conversion = origin and self._conversion_from(origin, to_convert, to_accept)
         seconds = seconds_allowed(len(data))
         try:
-            with _limited(seconds):
+            is_limited = self._start_timer(seconds)
+            try:
                 content, indexes = self._known.codec.encode(
                     decode_text(data), self._message, decoded_as=decoded_as, original=conversion
                 )
+            finally:
+                if is_limited:
+                    signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         except TypeMismatch as error:
             raise NotEncodable(self.part, self._goal, f"{error}. {to_convert}") from None
         except NotExact as error:
@@ -105,14 +108,30 @@ class Encoder:
             raise NotEncodable(self.part, self._goal, f"it is {error}") from None
         except _TimeIsOver:
             raise NotEncodable(self.part, self._goal, f"checking it takes more than {seconds:g} s") from None
-        headers = tuple(each for each in record.headers if each[0] != header_name)
+        offset, timestamp, key, value, headers = record
+        if headers:
+            headers = tuple(each for each in headers if each[0] != header_name)
         if isinstance(self._id, int):
-            content = frames.frame_of(self._id) + indexes + content
+            content = self._frame + indexes + content
         else:
-            headers += ((header_name, frames.frame_of(self._id) + indexes),)
+            headers = (*headers, (header_name, self._frame + indexes))
         if self.part == "key":
-            return record._replace(key=content, headers=headers)
-        return record._replace(value=content, headers=headers)
+            return Record(offset, timestamp, content, value, headers)
+        return Record(offset, timestamp, key, content, headers)
+
+    def _start_timer(self, seconds: float) -> bool:
+        """Have _TimeIsOver raised after `seconds` of CPU time, and return True.
+
+        The timer needs a signal, so only the main thread has a limit. The signal's handler stays installed, because
+        installing it takes longer than encoding a small record.
+        """
+        if threading.current_thread() is not threading.main_thread():
+            return False
+        if not self._has_signal_handler:
+            signal.signal(signal.SIGVTALRM, _end)
+            self._has_signal_handler = True
+        signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
+        return True
 
     def _conversion_from(self, origin: Origin, to_convert: str, to_accept: str) -> object:
         if origin not in self._conversions:
@@ -143,20 +162,5 @@ class Encoder:
             self._catalog.registry.close()  # no request may follow for a long time
 
 
-@contextmanager
-def _limited(seconds: float) -> Iterator[None]:
-    """Raise _TimeIsOver after `seconds` of CPU time. This needs a signal, so other threads have no limit."""
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
-
-    def end(*_: object) -> None:
-        raise _TimeIsOver
-
-    before = signal.signal(signal.SIGVTALRM, end)
-    signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        signal.signal(signal.SIGVTALRM, before)
+def _end(*_: object) -> None:
+    raise _TimeIsOver
