@@ -114,7 +114,12 @@ def test_only_storage_uses_the_writer_and_the_context_of_a_log():
 
 
 # The generator of a `LogCheck` neither pauses nor waits: it hands out stretches, and takes their results.
-MAY_STEP = {"kbroker/cooperative.py", "kbroker/storage/checks/log_check.py"}
+# Neither do the generators of the Avro writer, which only replace recursion.
+MAY_STEP = {
+    "kbroker/cooperative.py",
+    "kbroker/schemas/data/avro_writing.py",
+    "kbroker/storage/checks/log_check.py",
+}
 
 
 def test_one_module_steps_generators():

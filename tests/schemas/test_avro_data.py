@@ -3,7 +3,10 @@
 import io
 import json
 import random
+import signal
+import threading
 import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from uuid import UUID
@@ -13,9 +16,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kbroker.protocol.records import varint
 from kbroker.schemas import parse
-from kbroker.schemas.data import BadData, codec_of
-from kbroker.schemas.data.codec import zigzag
+from kbroker.schemas.data import BadData, avro_writing, codec_of
+from kbroker.schemas.data.avro_nodes import graph_of
 from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 
@@ -309,17 +313,17 @@ def doubling(levels):
 @pytest.mark.parametrize(
     ("schema", "data", "reason"),
     [
-        ({"type": "array", "items": "null"}, zigzag(2**60), "more values than the decoder allows"),
-        ({"type": "array", "items": "null"}, zigzag(9000) * 100, "more values than the decoder allows"),
+        ({"type": "array", "items": "null"}, varint(2**60), "more values than the decoder allows"),
+        ({"type": "array", "items": "null"}, varint(9000) * 100, "more values than the decoder allows"),
         (doubling(30), b"", "more values than the decoder allows"),
-        ("string", zigzag(2**40) + b"x", "ends before its last field"),
-        ("string", zigzag(-1), "a length is negative"),
+        ("string", varint(2**40) + b"x", "ends before its last field"),
+        ("string", varint(-1), "a length is negative"),
         ("long", b"\xff" * 100, "more than 64 bits"),
-        (MONEY, zigzag(5000) + b"\x7f" * 5000, "a decimal has more than 1,000 bytes"),
+        (MONEY, varint(5000) + b"\x7f" * 5000, "a decimal has more than 1,000 bytes"),
         (record("Chain", next=["null", "Chain"]), b"\2" * 5000, "nested too deeply"),
         (
             {"type": "array", "items": record("A", **{"n" * 2000: "null"})},
-            zigzag(4900) + b"\0",
+            varint(4900) + b"\0",
             "larger than 8 MiB",
         ),
         ("string", bytes(2 << 20), "1 MiB, the limit for decoding"),
@@ -339,6 +343,82 @@ def test_forged_bytes_are_refused_in_little_memory(schema, data, reason):
         tracemalloc.stop()
 
     assert peak < 2 << 20
+
+
+def in_a_small_stack(function, *arguments):
+    """Call a function in a thread that has musl's default stack size."""
+    before = threading.stack_size(128 << 10)
+    try:
+        with ThreadPoolExecutor(1) as pool:
+            return pool.submit(function, *arguments).result()
+    finally:
+        threading.stack_size(before)
+
+
+def chain(levels):
+    return b"\2" * (levels - 1) + b"\0", '{"next":' * levels + "null" + "}" * levels
+
+
+def tree(levels):
+    records = levels // 2
+    return b"\2" * (records - 1) + b"\0" * records, '{"next":[' * records + "]}" * records
+
+
+@pytest.mark.parametrize(
+    ("inner", "nested"),
+    [(["null", "A"], chain), ({"type": "array", "items": "A"}, tree)],
+    ids=["chain", "tree"],
+)
+def test_data_may_be_nested_up_to_the_limits_even_in_a_small_stack(inner, nested):
+    deep = codec(record("A", next=inner))
+
+    assert nested(1000)[1] == in_a_small_stack(deep.decode, nested(1000)[0]).json.decode()
+    assert nested(800)[0] == in_a_small_stack(deep.encode, nested(800)[1]).data
+    with pytest.raises(BadData, match="nested too deeply"):
+        in_a_small_stack(deep.decode, nested(1002)[0])
+    with pytest.raises(BadData, match="nested too deeply"):
+        in_a_small_stack(deep.encode, nested(802)[1])
+    with pytest.raises(BadData, match=r"^next.*: 7 does not match|^next.*: 7 is not an object"):
+        in_a_small_stack(deep.encode, nested(798)[1].replace("null", "7").replace("[]", "[7]"))
+
+
+def test_a_default_that_contains_itself_is_refused():
+    endless = codec(record("A") | {"fields": [{"name": "next", "type": "A", "default": {}}]})
+
+    with pytest.raises(BadData, match="nested too deeply"):
+        in_a_small_stack(endless.encode, "{}")
+
+
+def test_signal_handlers_run_while_a_value_is_written():
+    branches = ["null", *(record(f"R{number}") for number in range(500))]
+    schema = graph_of(
+        parse("AVRO", json.dumps({"type": "array", "items": branches}), {}, is_new=False).native()
+    )
+    signals = []
+
+    def interrupt_at_the_fifth(number, frame):
+        # Signals that are pending together run the handler only once.
+        signals.append(number)
+        if len(signals) == 5:
+            raise InterruptedError
+
+    before = signal.signal(signal.SIGVTALRM, interrupt_at_the_fifth)
+    signal.setitimer(signal.ITIMER_VIRTUAL, 0.005, 0.005)
+    try:
+        with pytest.raises(InterruptedError):
+            avro_writing.bytes_of(schema, [None] * 100_000, 500_000)
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        signal.signal(signal.SIGVTALRM, before)
+
+
+def test_items_may_come_in_several_blocks_with_or_without_their_size():
+    data = b"\2\2\2\0" + b"\3\x08\2\4\0\0" + b"\0"
+
+    assert (
+        b"[[1],[2],[]]"
+        == codec({"type": "array", "items": {"type": "array", "items": "int"}}).decode(data).json
+    )
 
 
 def test_unions_inside_unions_end_after_a_number_of_attempts():

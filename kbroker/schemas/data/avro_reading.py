@@ -1,17 +1,17 @@
-"""Decode Avro's binary encoding to JSON, using one generated function for each type in the schema.
+"""Decode Avro's binary encoding to JSON.
 
 An array can claim any length, and its items may take zero bytes. The decoder therefore counts the values that it
 produces, so that a small record cannot exhaust memory.
+
+The decoder does not recurse, because compiled functions raise no RecursionError, and a thread may have a small stack.
+It keeps a list of the records, arrays and maps that it has begun, and always continues with the innermost one.
 """
 
 from __future__ import annotations
 
-import struct
-from collections.abc import Callable
-from typing import Any
+from typing import Final
 
-from kbroker.schemas.avro.types import Type
-from kbroker.schemas.data.avro_types import Logical, fallback_kind_of, kind_of, logical_of, named_branches
+from kbroker.schemas.data.avro_nodes import Node
 from kbroker.schemas.data.codec import (
     DOUBLE,
     FLOAT,
@@ -25,21 +25,157 @@ from kbroker.schemas.data.codec import (
     values_allowed,
 )
 
-CUT_OFF = "it ends before its last field"
+CUT_OFF: Final = "it ends before its last field"
+# The deepest nesting of arrays and objects in the JSON.
+LEVELS_MAX: Final = 1000
 
 
-class _Input:
+def json_of(schema: Node, data: bytes) -> tuple[bytes, str]:
+    """Return the JSON of a key or value, and the name of its type. For a union, that is the name of the branch."""
+    reader = _Reader(data)
+    try:
+        reader.read(schema)
+    except IndexError:
+        raise BadData(CUT_OFF) from None
+    except UnicodeDecodeError:
+        raise BadData("a string is not UTF-8") from None
+    if reader.at < len(data):
+        raise BadData(f"it has {len(data) - reader.at:,} extra bytes after its last field")
+    actual = schema.inner[_Reader(data).long()] if schema.kind == "union" else schema
+    return joined(reader.pieces), actual.label
+
+
+class _Container:
+    """A record, array or map that the reader has begun. `closing` has a bracket for each JSON level that it opened."""
+
+    def __init__(self, schema: Node, closing: str) -> None:
+        self.schema, self.closing = schema, closing
+        self.begun = 0  # the number of fields or items that were begun
+        self.announced = 0  # the number of items in the blocks whose headers were read
+
+
+class _Reader:
     """The decoding state of one key or value: its bytes, the read position and the JSON output so far."""
 
-    __slots__ = ("at", "data", "pieces", "values_left", "write")
-
     def __init__(self, data: bytes) -> None:
-        self.data, self.at, self.values_left = data, 0, values_allowed(data)
+        self._data, self.at = data, 0
+        self._values_left = values_allowed(data)
         self.pieces: list[str] = []
-        self.write = self.pieces.append
+
+    def read(self, schema: Node) -> None:
+        containers: list[_Container] = []
+        levels, inner = 0, self._begin(schema)
+        while inner is not None or containers:
+            if inner is not None:
+                containers.append(inner)
+                levels += len(inner.closing)
+                if levels > LEVELS_MAX:
+                    raise BadData(TOO_DEEP)
+            current = containers[-1]
+            inner = self._fields(current) if current.schema.kind == "record" else self._items(current)
+            if inner is None:
+                self.pieces.append(containers.pop().closing)
+                levels -= len(current.closing)
+
+    def _begin(self, schema: Node) -> _Container | None:
+        """Read a scalar, or begin a container and return it."""
+        if schema.is_scalar:
+            self.pieces.append(self._scalar(schema))
+            return None
+        if schema.kind == "union":
+            return self._branch(schema)
+        if schema.kind == "array":
+            self.pieces.append("[")
+            return _Container(schema, "]")
+        self._count(len(schema.fields))
+        self.pieces.append("{")
+        return _Container(schema, "}")
+
+    def _branch(self, union: Node) -> _Container | None:
+        index = self.long()
+        if not 0 <= index < len(union.inner):
+            raise BadData(f"a union has no entry at index {index}")
+        branch, is_named = union.inner[index], union.named_branches[index]
+        if not branch.is_scalar:
+            if is_named:
+                self.pieces.append(branch.wrapper)
+            container = self._begin(branch)
+            if is_named and container is not None:
+                container.closing += "}"
+            return container
+        text, fallback = self._scalar(branch), branch.fallback_kind
+        # Without its name, the double NaN would look like the string "NaN" of another branch.
+        if is_named or (fallback in union.inner_kinds and text.startswith('"') == (fallback == "string")):
+            self.pieces += [branch.wrapper, text, "}"]
+        else:
+            self.pieces.append(text)
+        return None
+
+    def _fields(self, record: _Container) -> _Container | None:
+        """Read a record's fields until one of them is a container, which is returned, or until the record ends."""
+        fields = record.schema.fields
+        for index in range(record.begun, len(fields)):
+            field = fields[index]
+            self.pieces.append(field.opening)
+            if field.node.is_scalar:
+                self.pieces.append(self._scalar(field.node))
+            elif (inner := self._begin(field.node)) is not None:
+                record.begun = index + 1
+                return inner
+        return None
+
+    def _items(self, items: _Container) -> _Container | None:
+        """Read the items of an array or a map until one of them is a container, which is returned, or until the end."""
+        schema, is_map = items.schema.inner[0], items.schema.kind == "map"
+        while True:
+            if items.begun == items.announced:
+                count = self.long()
+                if count == 0:
+                    return None
+                if count < 0:
+                    self.long()  # the block's size in bytes
+                self._count(abs(count))
+                items.announced += abs(count)
+            if items.begun:
+                self.pieces.append(",")
+            items.begun += 1
+            if is_map:
+                self.pieces.append(quoted(self._take(self.long()).decode()) + ":")
+            if (inner := self._begin(schema)) is not None:
+                return inner
+
+    def _scalar(self, schema: Node) -> str:
+        kind, logical = schema.kind, schema.logical
+        if kind == "string":
+            return quoted(self._take(self.long()).decode())
+        if logical is not None:
+            stored = self.long() if schema.bits else self._bytes(schema)
+            try:
+                return logical.shown(stored)
+            except OverflowError:
+                return str(stored)
+        if schema.bits:
+            return str(self.long())
+        if kind == "null":
+            return "null"
+        if kind == "double":
+            return double_text(DOUBLE.unpack(self._take(8))[0])
+        if kind == "boolean":
+            byte = self._take(1)[0]
+            if byte > 1:
+                raise BadData(f"a boolean has the invalid value {byte}")
+            return "true" if byte else "false"
+        if kind == "enum":
+            index = self.long()
+            if not 0 <= index < len(schema.quoted_symbols):
+                raise BadData(f"the enum {schema.type.name} has no entry at index {index}")
+            return schema.quoted_symbols[index]
+        if kind == "float":
+            return float_text(FLOAT.unpack(self._take(4))[0])
+        return quoted(self._bytes(schema).decode("latin-1"))
 
     def long(self) -> int:
-        data, at = self.data, self.at
+        data, at = self._data, self.at
         number = byte = data[at]
         if byte > 0x7F:
             number, shift = byte & 0x7F, 7
@@ -53,188 +189,17 @@ class _Input:
         self.at = at + 1
         return (number >> 1) ^ -(number & 1)
 
-    def take(self, size: int) -> bytes:
+    def _bytes(self, schema: Node) -> bytes:
+        return self._take(schema.type.size if schema.kind == "fixed" else self.long())
+
+    def _take(self, size: int) -> bytes:
         start = self.at
         self.at = end = start + size
-        if size < 0 or end > len(self.data):
+        if size < 0 or end > len(self._data):
             raise BadData(CUT_OFF if size > 0 else "a length is negative")
-        return self.data[start:end]
+        return self._data[start:end]
 
-    def sized(self) -> bytes:
-        return self.take(self.long())
-
-    def count(self, values: int) -> None:
-        self.values_left -= values
-        if self.values_left < 0:
+    def _count(self, values: int) -> None:
+        self._values_left -= values
+        if self._values_left < 0:
             raise BadData(TOO_MANY_VALUES)
-
-
-Read = Callable[[_Input], None]
-
-
-class AvroReader:
-    """Decodes binary data of one Avro schema to JSON."""
-
-    def __init__(self, schema: Type) -> None:
-        self._named: dict[str, Read] = {}
-        self._schema, self._read = schema, self._reader_of(schema)
-
-    def json_of(self, data: bytes) -> bytes:
-        """Return the JSON of a key or value."""
-        source = _Input(data)
-        try:
-            self._read(source)
-        except (IndexError, struct.error):
-            raise BadData(CUT_OFF) from None
-        except UnicodeDecodeError:
-            raise BadData("a string is not UTF-8") from None
-        except RecursionError:
-            raise BadData(TOO_DEEP) from None
-        if source.at < len(data):
-            raise BadData(f"it has {len(data) - source.at:,} extra bytes after its last field")
-        return joined(source.pieces)
-
-    def type_of(self, data: bytes) -> str:
-        """Return the name of the schema's type, or for a union the name of the branch that valid `data` has."""
-        schema = self._schema
-        return (schema.inner[_Input(data).long()] if schema.kind == "union" else schema).label
-
-    def _reader_of(self, schema: Type) -> Read:
-        kind = schema.kind
-        if logical := logical_of(schema):
-            return _logical(logical, _stored_by(schema))
-        if kind in _PRIMITIVES:
-            return _PRIMITIVES[kind]
-        if kind in ("bytes", "fixed"):
-            stored = _stored_by(schema)
-            return lambda source: source.write(quoted(stored(source).decode("latin-1")))
-        if kind == "array":
-            return _blocks("[", self._reader_of(schema.inner[0]), "]")
-        if kind == "map":
-            return _blocks("{", _entry(self._reader_of(schema.inner[0])), "}")
-        if kind == "union":
-            pairs, kinds = (
-                zip(schema.inner, named_branches(schema), strict=True),
-                set(map(kind_of, schema.inner)),
-            )
-            return _choice(
-                [self._branch(branch, kinds, is_named=is_named) for branch, is_named in pairs], "a union"
-            )
-        if schema.label in self._named:
-            return self._named[schema.label]
-        if kind == "enum":
-            symbols = [_constant(quoted(symbol)) for symbol in schema.symbols]
-            return self._named.setdefault(schema.label, _choice(symbols, f"the enum {schema.name}"))
-        return self._record(schema)
-
-    def _branch(self, schema: Type, kinds: set[str], *, is_named: bool) -> Read:
-        """Return the reader of one branch of a union whose branches have the JSON types `kinds`."""
-        inner, opening = self._reader_of(schema), f"{{{quoted(schema.label)}:"
-
-        def read(source: _Input) -> None:
-            source.write(opening)
-            inner(source)
-            source.write("}")
-
-        def read_and_name_if_exceptional(source: _Input) -> None:
-            inner(source)
-            if source.pieces[-1].startswith('"') == (fallback == "string"):
-                source.pieces[-1] = f"{opening}{source.pieces[-1]}}}"
-
-        if is_named:
-            return read
-        # Without its name, the double NaN would look like the string "NaN" of another branch.
-        fallback = fallback_kind_of(schema)
-        return read_and_name_if_exceptional if fallback in kinds else inner
-
-    def _record(self, schema: Type) -> Read:
-        fields: list[tuple[str, Read]] = []
-
-        def read(source: _Input) -> None:
-            source.count(len(fields))
-            write = source.write
-            for opening, read_field in fields:
-                write(opening)
-                read_field(source)
-            write("}" if fields else "{}")
-
-        # Register the reader before building the field readers, because a field may refer back to this record.
-        self._named[schema.label] = read
-        for index, field in enumerate(schema.fields.values()):
-            fields.append((f"{',' if index else '{'}{quoted(field.name)}:", self._reader_of(field.type)))
-        return read
-
-
-def _stored_by(schema: Type) -> Callable[[_Input], Any]:
-    if schema.kind == "fixed":
-        size = schema.size
-        return lambda source: source.take(size)
-    return _Input.sized if schema.kind == "bytes" else _Input.long
-
-
-def _logical(logical: Logical, stored: Callable[[_Input], Any]) -> Read:
-    def read(source: _Input) -> None:
-        value = stored(source)
-        try:
-            source.write(logical.shown(value))
-        except OverflowError:
-            source.write(str(value))
-
-    return read
-
-
-def _blocks(opening: str, read_item: Read, closing: str) -> Read:
-    def read(source: _Input) -> None:
-        separator = ""
-        source.write(opening)
-        while count := source.long():
-            if count < 0:
-                source.long()  # the block's size in bytes
-            source.count(abs(count))
-            for _ in range(abs(count)):
-                source.write(separator)
-                separator = ","
-                read_item(source)
-        source.write(closing)
-
-    return read
-
-
-def _entry(read_value: Read) -> Read:
-    def read(source: _Input) -> None:
-        source.write(quoted(source.sized().decode()) + ":")
-        read_value(source)
-
-    return read
-
-
-def _choice(choices: list[Read], name: str) -> Read:
-    def read(source: _Input) -> None:
-        index = source.long()
-        if not 0 <= index < len(choices):
-            raise BadData(f"{name} has no entry at index {index}")
-        choices[index](source)
-
-    return read
-
-
-def _constant(text: str) -> Read:
-    return lambda source: source.write(text)
-
-
-def _boolean(source: _Input) -> None:
-    (byte,) = source.take(1)
-    if byte > 1:
-        raise BadData(f"a boolean has the invalid value {byte}")
-    source.write("true" if byte else "false")
-
-
-_PRIMITIVES: dict[str, Read] = {
-    "null": _constant("null"),
-    "boolean": _boolean,
-    "int": lambda source: source.write(str(source.long())),
-    "long": lambda source: source.write(str(source.long())),
-    "float": lambda source: source.write(float_text(FLOAT.unpack(source.take(4))[0])),
-    "double": lambda source: source.write(double_text(DOUBLE.unpack(source.take(8))[0])),
-    "string": lambda source: source.write(quoted(source.take(source.long()).decode())),
-}

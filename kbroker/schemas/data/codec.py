@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import math
 import struct
+from collections import Counter
 from collections.abc import Callable
+from functools import cache
 from typing import Any, NamedTuple, Protocol
 
 from kbroker import nesting
@@ -27,7 +29,7 @@ TOO_MANY_VALUES = "it expands to more values than the decoder allows for data of
 FLOAT, DOUBLE = struct.Struct("<f"), struct.Struct("<d")
 NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 
-quoted: Callable[[str], str] = json.JSONEncoder(ensure_ascii=False).encode
+quoted: Callable[[str], str] = json.encoder.encode_basestring
 
 
 class BadData(ValueError):
@@ -136,13 +138,7 @@ def parsed(
 ) -> Any:
     """Parse JSON input, or raise BadData. By default an unquoted NaN becomes "NaN", as Avro and Protobuf expect."""
     try:
-        return json.loads(
-            nesting.checked(text),
-            parse_float=parse_float,
-            parse_int=parse_int,
-            parse_constant=parse_constant,
-            object_pairs_hook=_object_of,
-        )
+        return _parser(parse_float, parse_int, parse_constant).decode(nesting.checked(text))
     except json.JSONDecodeError as error:
         line = f"line {error.lineno}, " * (error.lineno > 1)
         raise BadData(f"it is not JSON: {advice(error)} ({line}column {error.colno})") from None
@@ -154,13 +150,8 @@ def parsed(
         raise BadData("it has a number that is too long") from None
 
 
-def zigzag(number: int) -> bytes:
-    """Encode a number as a zigzag varint, the format of Avro's integers and of Protobuf message indexes."""
-    rest, out = (number << 1) ^ (number >> 63), bytearray()
-    while rest > 0x7F:
-        out.append(rest & 0x7F | 0x80)
-        rest >>= 7
-    return bytes((*out, rest))
+def handle_signals() -> None:
+    """Let pending signal handlers run. Python runs them when it enters an interpreted function, so do not compile this."""
 
 
 def short(text: str, length: int = SHOWN_CHARACTERS_MAX) -> str:
@@ -168,10 +159,21 @@ def short(text: str, length: int = SHOWN_CHARACTERS_MAX) -> str:
     return text if len(text) <= length else f"{text[:length]}..."
 
 
+@cache
+def _parser(
+    parse_float: Callable[[str], Any], parse_int: Callable[[str], Any], parse_constant: Callable[[str], Any]
+) -> json.JSONDecoder:
+    return json.JSONDecoder(
+        parse_float=parse_float,
+        parse_int=parse_int,
+        parse_constant=parse_constant,
+        object_pairs_hook=_object_of,
+    )
+
+
 def _object_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
-    for name, value in pairs:
-        if name in found:
-            raise BadData(f"an object has the field {short(name)!r} twice. Remove one of them")
-        found[name] = value
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        name = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
+        raise BadData(f"an object has the field {short(name)!r} twice. Remove one of them")
     return found

@@ -9,6 +9,7 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, EncodeError
 
+from kbroker.protocol.records import varint
 from kbroker.schemas.data import protobuf_evolution
 from kbroker.schemas.data.codec import (
     TOO_DEEP,
@@ -19,7 +20,6 @@ from kbroker.schemas.data.codec import (
     parsed,
     short,
     values_allowed,
-    zigzag,
 )
 from kbroker.schemas.data.conversion import fingerprint_of
 from kbroker.schemas.data.protobuf_json import WELL_KNOWN, WRAPPERS, json_of
@@ -107,7 +107,7 @@ class ProtobufCodec:
             OverflowError,
         ) as error:
             raise BadData(short(" ".join(str(error).split()).rstrip("."), MESSAGE_CHARACTERS_MAX)) from None
-        return Encoded(data, b"\0" if indexes == (0,) else b"".join(map(zigzag, (len(indexes), *indexes))))
+        return Encoded(data, b"\0" if indexes == (0,) else b"".join(map(varint, (len(indexes), *indexes))))
 
     def _message(self, name: str) -> Any:
         return self._by_indexes[self._indexes[name]] if name in self._indexes else None

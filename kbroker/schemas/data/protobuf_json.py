@@ -6,6 +6,7 @@ defaults. The library's printer is not used, because it has no size limit and fa
 
 from __future__ import annotations
 
+import json
 import math
 from base64 import b64encode
 from collections.abc import Callable
@@ -98,7 +99,7 @@ class _Printer:
         for index, each in enumerate(sorted(value) if is_map else value):
             self._write("," if index else "")
             if is_map:
-                self._write(f"{quoted(each if isinstance(each, str) else quoted(each))}:")
+                self._write(f"{quoted(each if isinstance(each, str) else json.dumps(each))}:")
             self._value(field, value[each] if is_map else each)
         return self._write("}" if is_map else "]")
 
