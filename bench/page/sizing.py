@@ -15,7 +15,7 @@ from bench.service_rows import ONE, REQUESTS, SIZING_ROWS, THREE
 MIB, GIB = 1 << 20, 1 << 30
 # The share of a core's and of a disk's full speed that the sizing plans for.
 PLANNED_SHARE = 0.5
-# A byte goes to the journal and to its segment. Large batches skip the journal, but not at all times.
+# A small batch goes to the journal and to its segment. So does one of 64 KiB while many partitions wait for a sync.
 WRITES_PER_BYTE = 2
 # Disk space is planned with a quarter to spare.
 SPACE_PER_BYTE = 1.25

@@ -33,9 +33,11 @@ SHOWN_SPREAD = 1.25
 COLUMNS = {KBROKER: "kbroker", UNCOMPILED: "uncompiled", UNSYNCED: "without fsync"}
 SYNCED_HEADING = "Kafka with fsync"
 _BRACKETS = (
-    " The notes in parentheses in that column compare kbroker with this configuration. All other notes "
-    "compare it with Kafka's default configuration."
+    "\nThat column is filled in only for rows that fsync affects. The notes in parentheses in that column compare "
+    "kbroker with this configuration. All other notes compare it with Kafka's default configuration."
 )
+# The Kafka and the kbroker that give the same durability guarantee.
+_PAIRS = {"without fsync": (KAFKA, UNSYNCED), "with fsync": (KAFKA_SYNCED, KBROKER)}
 
 
 def filled(page: str, result: Result) -> str:
@@ -60,7 +62,7 @@ def blocks(result: Result) -> dict[str, str]:
     return {
         **{name: _compared(rows, result) for name, (_, rows) in lines.COMPARED.items()},
         **{name: _alone(rows, result) for name, rows in lines.ALONE.items()},
-        "readme": _paragraphs(_warning(result), _readme(result), _synced(result)),
+        "readme": _paragraphs(_warning(result), _readme(result), _same_durability(result)),
         "summary": _paragraphs(_warning(result), _synced(result, _BRACKETS), _summary(result)),
         "distance": _distance(result),
         "many-brokers": _many_brokers(result),
@@ -104,30 +106,45 @@ def _compared(rows: Sequence[Line], result: Result) -> str:
 
 
 def _readme(result: Result) -> str:
-    """Return a table that fits a narrow page: medians only, and one column for kbroker."""
+    """Return a table of the brokers' defaults that fits a narrow page, with medians only."""
     table = [
-        [
-            f"{line.name} ({line.metric.unit})",
-            _median(line, result, KAFKA),
-            ours + _verdict(line.verdict(result, KBROKER)),
-            _median(line, result, KAFKA_SYNCED),
-        ]
+        [f"{line.name} ({line.metric.unit})", *_pair(line, result, KAFKA, KBROKER)]
         for line in lines.of_readme(result)
-        if (ours := _median(line, result, KBROKER))
+        if _median(line, result, KBROKER)
     ]
-    return _table(["", _kafka(result), COLUMNS[KBROKER], SYNCED_HEADING], table, words=1)
+    return _table(["with default settings", _kafka(result), COLUMNS[KBROKER]], table, words=1)
+
+
+def _same_durability(result: Result) -> str:
+    """Return the table of README's rows that the run has attempted with and without fsync on both brokers, if any."""
+    table = [
+        [f"{line.name} ({line.metric.unit})", *cells]
+        for line in lines.of_readme(result)
+        if all(cells := [cell for pair in _PAIRS.values() for cell in _pair(line, result, *pair)])
+    ]
+    headings = [f"{broker} {words}" for words in _PAIRS for broker in ("Kafka", "kbroker")]
+    return _paragraphs(
+        _table(["with the same durability", *headings], table, words=1),
+        _synced(result, " The other rows were not measured in all four configurations."),
+    ) * bool(table)
+
+
+def _pair(line: Line, result: Result, kafka: str, ours: str) -> tuple[str, str]:
+    """Return a Kafka's median, and a kbroker's median with the comparison."""
+    return _median(line, result, kafka), _median(line, result, ours) + _verdict(
+        line.verdict(result, ours, kafka)
+    )
 
 
 def _kafka(result: Result) -> str:
     return "Apache Kafka " + result.method.kafka.rpartition(".")[0]
 
 
-def _synced(result: Result, more: str = "") -> str:
+def _synced(result: Result, more: str) -> str:
     """Explain the column of the Kafka that syncs, if the run has it."""
     return (
         f'"{SYNCED_HEADING}" sets `log.flush.interval.messages=1`, which gives the same durability '
-        "guarantee as kbroker. This setting is uncommon, because Kafka relies on replication instead.\n"
-        f"That column is filled in only for rows that fsync affects.{more}"
+        f"guarantee as kbroker. This setting is uncommon, because Kafka relies on replication instead.{more}"
     ) * (KAFKA_SYNCED in result.gaps)
 
 

@@ -406,10 +406,23 @@ def test_the_readme_gives_the_row_of_disk_writes_a_name_that_needs_no_title():
     ] == rows(result, "readme")
 
 
-def test_the_readme_has_four_columns_and_keeps_kafkas_default():
-    heading = text.blocks(WHOLE)["readme"].splitlines()[0]
+def test_the_readme_compares_the_defaults_and_then_the_brokers_with_the_same_durability():
+    result = result_with({"sync1": 400, "idle": 300}, {"sync1": 200, "idle": 30})
+    for broker, figure in {plan.UNSYNCED: 1200.0, plan.KAFKA_SYNCED: 50.0}.items():
+        result.take(broker, {"sync1": 1}, {"sync1": {broker: [figure]}}, [])
+    name = "one producer that waits for each acknowledgement (requests/s)"
 
-    assert heading == "| | Apache Kafka 4.4 | kbroker | Kafka with fsync |"
+    defaults, same, _ = (each.splitlines() for each in text.blocks(result)["readme"].split("\n\n"))
+
+    assert "| with default settings | Apache Kafka 4.4 | kbroker |" == defaults[0]
+    assert [
+        "| memory after startup (MB) | 300 | 30 (10.0x better) |",
+        f"| {name} | 400 | 200 (2.0x worse) |",
+    ] == defaults[2:]
+    assert same[0].endswith(
+        "| Kafka without fsync | kbroker without fsync | Kafka with fsync | kbroker with fsync |"
+    )
+    assert [f"| {name} | 400 | 1,200 (3.0x better) | 50 | 200 (4.0x better) |"] == same[2:]
 
 
 def test_the_readme_does_not_repeat_a_row_of_its_own_that_is_the_worst():
