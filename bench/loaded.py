@@ -29,6 +29,10 @@ from bench.common import (
 QUIET = 0.10
 # As in franz/keyed: a broker that is further behind at the end does not carry the rate, and its delays say nothing.
 BEHIND_S_MAX = 3.0
+# The untimed fetching before Kafka's first round of `fetch`, in round lengths, unless `latency` has run. `warm` sends
+# too few Fetch requests for the JIT compiler, which needs about ten more seconds of them. Until then, Kafka may reach
+# only half of its speed.
+KAFKA_FETCH_WARM_ROUNDS = 4
 
 Case = Callable[[Bench, Peer], None]
 
@@ -83,7 +87,9 @@ def fetch(bench: Bench, peer: Peer) -> None:
         most = FETCHED_BYTES // len(batch.data)
         produced(peer.plain, name, batch, seconds=60, requests_max=most)
         plan = fetch_plan(peer.plain, name, batch)
-        generator.fetches(peer.plain, plan, seconds=1)
+        has_fetched = any(peer.name in bench.values.get(each, ()) for each in (key, "e2e_p50"))
+        is_cold = peer.name in KAFKAS and not has_fetched
+        generator.fetches(peer.plain, plan, seconds=KAFKA_FETCH_WARM_ROUNDS * bench.seconds if is_cold else 1)
         meter = Meter(peer)
         run = generator.fetches(peer.plain, plan, seconds=bench.seconds)
         put_rate(bench, peer, key, run, meter)
