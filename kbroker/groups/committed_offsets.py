@@ -7,10 +7,10 @@ metadata, no explicit expiration time, the topic's id) are not stored with each 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from struct import Struct
-from typing import Protocol
+from typing import Final, Protocol
 
 from kbroker.groups.events import Offset
 from kbroker.groups.kinds import CLASSIC
@@ -22,6 +22,7 @@ PartitionKey = tuple[str, int]  # topic, partition
 _SHORT = Struct(">qiq")
 # The format and position of the commit time within `_SHORT`.
 _COMMIT_MS, _COMMIT_MS_AT = Struct(">q"), 12
+_NEW_TUPLE: Final[Callable[..., Offset]] = tuple.__new__  # quicker than `Offset(...)`, which runs Python code
 
 
 class _Topic:
@@ -39,7 +40,7 @@ class _Topic:
     def offset(self, kept: bytes | Offset) -> Offset:
         if type(kept) is bytes:
             offset, leader_epoch, commit_ms = _SHORT.unpack(kept)
-            return Offset(offset, leader_epoch, "", commit_ms, -1, self.id)
+            return _NEW_TUPLE(Offset, (offset, leader_epoch, "", commit_ms, -1, self.id))
         assert isinstance(kept, Offset)
         return kept
 
@@ -89,6 +90,28 @@ class CommittedOffsets:
         found = self._topics.get(topic)
         kept = None if found is None else found.partitions.get(partition)
         return None if found is None or kept is None else found.offset(kept)
+
+    def select(
+        self,
+        wanted: list[PartitionKey],
+        id_of: Callable[[str], bytes | None],
+        default: Callable[[str, int], Offset | None] | None,
+    ) -> dict[PartitionKey, Offset]:
+        """Return the offsets of the `wanted` partitions, except those of a deleted topic whose name has been reused.
+
+        `id_of` returns a topic's current id. `default` may supply the offset of a partition that has none.
+        """
+        found: dict[PartitionKey, Offset] = {}
+        ids: dict[str, bytes | None] = {}
+        for topic, partition in wanted:
+            offset = self.get(topic, partition)
+            if offset is None and (default is None or (offset := default(topic, partition)) is None):
+                continue
+            if topic not in ids:
+                ids[topic] = id_of(topic)
+            if not is_of_other_topic(offset.topic_id, ids[topic]):
+                found[topic, partition] = offset
+        return found
 
     def count(self, topic: str) -> int:
         """Return the number of a topic's partitions that have an offset."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, cast
 from uuid import UUID
 
@@ -141,7 +142,7 @@ class GroupCoordinator:
 
     def _id_of(self, name: str) -> bytes | None:
         topic = self._state.topics.get(name)
-        return None if topic is None else topic.id.bytes
+        return None if topic is None else topic.wire_id
 
     def _new_member_id(self, prefix: str) -> str:
         return f"{prefix}-{UUID(int=self._random.getrandbits(128), version=4)}"
@@ -266,7 +267,6 @@ class GroupCoordinator:
         Offsets of a deleted topic are omitted if a new topic has its name. The generator yields the number of offsets
         that it has looked up since its last pause. Commits during a pause do not change the result.
         """
-        from kbroker.groups.committed_offsets import is_of_other_topic
         from kbroker.groups.events import FetchedOffsets
 
         try:
@@ -282,19 +282,12 @@ class GroupCoordinator:
         if len(wanted) > FETCHED_PER_SLICE:
             offsets = offsets.copy()
         found: dict[tuple[str, int], Offset] = {}
-        ids: dict[str, bytes | None] = {}
         added = hosted.shard.added
-        for number, where in enumerate(wanted, 1):
-            if number % FETCHED_PER_SLICE == 0:
+        upcoming = None if added is None else partial(added.first_offset, hosted)
+        for at in range(0, len(wanted), FETCHED_PER_SLICE):
+            if at:
                 yield FETCHED_PER_SLICE
-            offset = offsets.get(*where)
-            if offset is None and (added is None or (offset := added.first_offset(hosted, *where)) is None):
-                continue
-            topic = where[0]
-            if topic not in ids:
-                ids[topic] = self._id_of(topic)
-            if not is_of_other_topic(offset.topic_id, ids[topic]):
-                found[where] = offset
+            found |= offsets.select(wanted[at : at + FETCHED_PER_SLICE], self._id_of, upcoming)
         fetched = FetchedOffsets(ErrorCode.NONE, found, unstable)
         # Members ask for their own partitions. A request for all of them comes from a tool.
         if hosted.reset is not None and fetcher is not None and partitions is not None:
@@ -367,15 +360,15 @@ class GroupCoordinator:
 
     def describe(self, group_id: str) -> Described:
         """Describe one group."""
-        from kbroker.groups.events import Described
-
         try:
             hosted = self.shards.serving(group_id).groups.get(group_id)
         except KafkaError as error:
-            return Described(error.code, "")
-        if hosted is None:
-            return Described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead")
-        return hosted.group.described()
+            return _not_described(error.code, "")
+        return (
+            _not_described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead")
+            if hosted is None
+            else hosted.group.described()
+        )
 
     def group(self, group_id: str) -> Group | None:
         """Return a group of any kind for read-only use, or None if it does not exist.
@@ -436,6 +429,12 @@ class GroupCoordinator:
             if groups >= GROUPS_PER_SLICE or offsets >= OFFSETS_PER_SLICE:
                 groups = offsets = 0
                 yield sleep(self._clock, SLICE_PAUSE_SECONDS)
+
+
+def _not_described(error: ErrorCode, state: str) -> Described:
+    from kbroker.groups.events import Described
+
+    return Described(error, state)
 
 
 def _refuse(event: Request | Commit | DeleteOffsets, error: ErrorCode) -> None:

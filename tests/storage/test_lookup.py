@@ -196,3 +196,12 @@ def test_a_batch_with_a_wrong_crc_gives_no_offset(broker):
         find_now(log, 2, up_to=log.end)
 
     assert ErrorCode.KAFKA_STORAGE_ERROR == raised.value.code
+
+
+def test_a_log_ends_before_a_time_only_if_every_segment_is_known_to_be_older(broker):
+    log = log_of(broker, [[9], [5], [7]], value=b"x" * 1000, segment_bytes=1500)
+
+    assert 3 == len(log.segments)
+    assert [False, False, True] == [lookup.ends_before(log, time) for time in (8, 9, 10)]
+    log.segments[0].timestamps_known = False  # as after a restart
+    assert not lookup.ends_before(log, 10)

@@ -26,6 +26,7 @@ from kbroker.protocol.messages.security import (
     DescribeAclsResource,
     DescribeAclsResponse,
 )
+from kbroker.protocol.wire import compile_builder
 from kbroker.security.acl_hosts import names_network, why_invalid
 from kbroker.security.acl_messages import acl_of, filter_of
 from kbroker.security.acls import (
@@ -50,6 +51,9 @@ WHY = "No Authorizer is configured. Set authorizer.class.name on the brokers to 
 # log command, which brokers apply without yielding to other requests.
 ACLS_PER_REQUEST_MAX = 10_000
 
+_resource_of = compile_builder(DescribeAclsResource, "resource_type", "resource_name", "pattern_type")
+_description_of = compile_builder(AclDescription, "principal", "host", "operation", "permission_type")
+
 
 def handle_describe_acls(
     services: Services, call: Call, request: DescribeAclsRequest
@@ -65,20 +69,13 @@ def handle_describe_acls(
         return DescribeAclsResponse(error_code=error.code, error_message=reason(error))
     acls = list(services.cluster.state.acls)
     found: dict[tuple[int, str, int], DescribeAclsResource] = {}
-    for acl in (yield from _matching(acls, wanted)):
-        if acl[:3] not in found:
-            found[acl[:3]] = DescribeAclsResource(
-                resource_type=acl.resource, resource_name=acl.name, pattern_type=acl.pattern
-            )
-        found[acl[:3]].acls.append(
-            AclDescription(
-                principal=acl.principal,
-                host=acl.host,
-                operation=acl.operation,
-                permission_type=acl.permission,
-            )
-        )
-        yield 1
+    for some in slices((yield from _matching(acls, wanted))):
+        for acl in some:
+            pattern = acl[:3]
+            if (resource := found.get(pattern)) is None:
+                resource = found[pattern] = _resource_of(*pattern)
+            resource.acls.append(_description_of(acl.principal, acl.host, acl.operation, acl.permission))
+        yield len(some)
     return DescribeAclsResponse(resources=list(found.values()))
 
 

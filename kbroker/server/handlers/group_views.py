@@ -20,6 +20,7 @@ from kbroker.protocol.messages.groups import (
     ListGroupsRequest,
     ListGroupsResponse,
 )
+from kbroker.protocol.wire import compile_builder
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often
@@ -29,6 +30,11 @@ from kbroker.server.services import Services
 # state Dead.
 NOT_FOUND_FROM = 6
 DELETION_ITEMS = 4  # the cost of deleting one group, in the scheduler's work items
+
+_listed_of = compile_builder(ListedGroup, "group_id", "protocol_type", "group_state", "group_type")
+_described_of = compile_builder(
+    DescribedGroup, "error_code", "group_id", "group_state", "protocol_type", "protocol_data"
+)
 
 
 def handle_list_groups(
@@ -47,14 +53,7 @@ def handle_list_groups(
     response = ListGroupsResponse()
     for group in groups:
         if _matches(group, states, kinds) and call.shows(Resource.GROUP, group.group_id):
-            response.groups.append(
-                ListedGroup(
-                    group_id=group.group_id,
-                    protocol_type=group.protocol_type,
-                    group_state=group.state,
-                    group_type=group.kind,
-                )
-            )
+            response.groups.append(_listed_of(group.group_id, group.protocol_type, group.state, group.kind))
         yield 1
     return response
 
@@ -93,36 +92,26 @@ def handle_describe_groups(
 
 def _described(services: Services, call: Call, group_id: str, operations: bool) -> DescribedGroup:
     view = services.groups.describe(group_id)
-    error, message = view.error, None
-    if error is ErrorCode.GROUP_ID_NOT_FOUND:
+    group = _described_of(view.error, group_id, view.state, view.protocol_type, view.protocol_name)
+    if view.error is ErrorCode.GROUP_ID_NOT_FOUND:
         if call.version >= NOT_FOUND_FROM:
-            message = view.message or f"Group {group_id} not found."
+            group.error_message = view.message or f"Group {group_id} not found."
         else:
-            error = ErrorCode.NONE
-    return DescribedGroup(
-        error_code=error,
-        error_message=message,
-        group_id=group_id,
-        group_state=view.state,
-        protocol_type=view.protocol_type,
-        protocol_data=view.protocol_name,
-        members=[
-            DescribedGroupMember(
-                member_id=member.member_id,
-                group_instance_id=member.instance_id,
-                client_id=member.client_id,
-                client_host=member.client_host,
-                member_metadata=member.metadata,
-                member_assignment=member.assignment,
-            )
-            for member in view.members
-        ],
-        authorized_operations=(
-            call.operations(Resource.GROUP, group_id)
-            if operations and error is ErrorCode.NONE
-            else OPERATIONS_NOT_ASKED
-        ),
-    )
+            group.error_code = ErrorCode.NONE
+    group.members = [
+        DescribedGroupMember(
+            member_id=member.member_id,
+            group_instance_id=member.instance_id,
+            client_id=member.client_id,
+            client_host=member.client_host,
+            member_metadata=member.metadata,
+            member_assignment=member.assignment,
+        )
+        for member in view.members
+    ]
+    if operations and not group.error_code:
+        group.authorized_operations = call.operations(Resource.GROUP, group_id)
+    return group
 
 
 def handle_delete_groups(

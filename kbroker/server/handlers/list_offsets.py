@@ -5,8 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 from math import inf
+from typing import Final
 
-from kbroker.cooperative import TIMED_OUT, Awaited, Steps, counted, fan_out, with_timeout
+from kbroker.cooperative import SLICE, TIMED_OUT, Awaited, Steps, Work, fan_out, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -15,6 +16,7 @@ from kbroker.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopicResponse,
 )
+from kbroker.protocol.wire import compile_builder
 from kbroker.replication.partition import Partition
 from kbroker.replication.time_search import ARCHIVE_SECONDS_MAX
 from kbroker.security.acls import Resource
@@ -24,21 +26,21 @@ from kbroker.server.needs import denial
 from kbroker.server.quotas.loads import RequestMeter
 from kbroker.server.readers import LOOKUP_PARTITIONS_MAX, LatestOffset
 from kbroker.server.services import Services
-from kbroker.storage.segments.lookup import OffsetAtTime
+from kbroker.storage.segments.lookup import OffsetAtTime, ends_before
 
-LATEST = -1
-EARLIEST = -2
-MAX_TIMESTAMP = -3  # v7, KIP-734
-EARLIEST_LOCAL = -4  # v8, KIP-405
-LATEST_TIERED = -5  # v9, KIP-1005
-EARLIEST_PENDING_UPLOAD = -6  # v11, KIP-1023
+LATEST: Final = -1
+EARLIEST: Final = -2
+MAX_TIMESTAMP: Final = -3  # v7, KIP-734
+EARLIEST_LOCAL: Final = -4  # v8, KIP-405
+LATEST_TIERED: Final = -5  # v9, KIP-1005
+EARLIEST_PENDING_UPLOAD: Final = -6  # v11, KIP-1023
 FIRST_VERSION_WITH = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9, EARLIEST_PENDING_UPLOAD: 11}
 
-FIRST_WITH_EPOCHS = 4
+FIRST_WITH_EPOCHS: Final = 4
 FIRST_WITH_OFFSET_NOT_AVAILABLE = 5
-READ_COMMITTED = 1
+READ_COMMITTED: Final = 1
 
-UNKNOWN = -1
+UNKNOWN: Final = -1
 
 # The most tiered partitions of one request that may wait for the bucket at the same time.
 TIERED_AT_ONCE = 10
@@ -48,7 +50,11 @@ EPOCH_SECONDS_MAX = 0.5
 
 
 # Special timestamps whose answer does not depend on the log's end.
-NOT_OF_THE_END = (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD)
+NOT_OF_THE_END: Final = (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD)
+
+_TOPIC: Final = Resource.TOPIC  # reading an enum's member is too slow for a loop over partitions
+_topic_response_of: Final = compile_builder(ListOffsetsTopicResponse, "name", "partitions")
+_partition_response_of: Final = compile_builder(ListOffsetsPartitionResponse, "partition_index")
 
 
 class _Searches:
@@ -82,7 +88,7 @@ def handle_list_offsets(
     """
     behind: dict[Partition, None] = {}
     for topic in request.topics:
-        for asked in topic.partitions if call.shows(Resource.TOPIC, topic.name) else ():
+        for asked in topic.partitions if call.shows(_TOPIC, topic.name) else ():
             if (partition := _if_behind(services, topic.name, asked)) is not None:
                 behind[partition] = None
             yield 1
@@ -100,16 +106,17 @@ def handle_list_offsets(
     # partition is rejected, or one request could cause unlimited reads.
     seen: set[tuple[str, int]] = set()
     for topic in request.topics:
-        times = yield from counted(asked.partition_index for asked in topic.partitions)
+        repeated = yield from _repeated(topic.partitions)
+        name = topic.name
         answers: list[ListOffsetsPartitionResponse] = []
-        response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=answers))
+        response.topics.append(_topic_response_of(name, answers))
         for asked in topic.partitions:
-            place = topic.name, asked.partition_index
-            double = times[asked.partition_index] > 1 or place in seen
-            answers.append(ListOffsetsPartitionResponse(partition_index=asked.partition_index))
-            steps = _answer(services, call, request, topic.name, asked, answers[-1], searches, double=double)
-            if services.partitions.tiering is not None and _is_tiered(services, topic.name, asked):
-                seen.add(place)
+            index = asked.partition_index
+            double = index in repeated or (name, index) in seen
+            answers.append(answer := _partition_response_of(index))
+            steps = _answer(services, call, request, name, asked, answer, searches, double=double)
+            if services.partitions.tiering is not None and _is_tiered(services, name, asked):
+                seen.add((name, index))
                 tiered.append(steps)
                 yield 1
             else:
@@ -126,6 +133,17 @@ def handle_list_offsets(
         searches.meter.searched()
     services.readers.note_lookup(call, _latest_offsets(services, request, response))
     return response
+
+
+def _repeated(partitions: list[ListOffsetsPartition]) -> Work[set[int]]:
+    """Return the partition indexes that are listed more than once."""
+    listed: set[int] = set()
+    repeated: set[int] = set()
+    for number, asked in enumerate(partitions, 1):
+        (repeated if asked.partition_index in listed else listed).add(asked.partition_index)
+        if number % SLICE == 0:
+            yield SLICE
+    return repeated
 
 
 def _latest_offsets(
@@ -149,22 +167,21 @@ def _latest_offsets(
 
 
 def _is_tiered(services: Services, topic: str, asked: ListOffsetsPartition) -> bool:
-    # Ignore errors here, because `_answer` reports them.
-    with suppress(KafkaError):
-        partition = services.partitions.get(topic, asked.partition_index)
-        return partition is not None and partition.tier is not None
-    return False
+    partition = _if_hosted(services, topic, asked)
+    return partition is not None and partition.tier is not None
 
 
 def _if_behind(services: Services, topic: str, asked: ListOffsetsPartition) -> Partition | None:
     """Return the partition if the result depends on its log end and the high watermark is below that end, or else None."""
-    if asked.timestamp not in NOT_OF_THE_END:
-        # Ignore errors here, because `_answer` reports them.
-        with suppress(KafkaError):
-            partition = services.partitions.get(topic, asked.partition_index)
-            if partition is not None and is_behind(partition):
-                return partition
-    return None
+    partition = None if asked.timestamp in NOT_OF_THE_END else _if_hosted(services, topic, asked)
+    return partition if partition is not None and is_behind(partition) else None
+
+
+def _if_hosted(services: Services, topic: str, asked: ListOffsetsPartition) -> Partition | None:
+    try:
+        return services.partitions.get(topic, asked.partition_index)
+    except KafkaError:  # `_answer` reports the error
+        return None
 
 
 def _answer(
@@ -179,15 +196,27 @@ def _answer(
     double: bool,
 ) -> Steps[None]:
     try:
-        if not call.allows(Resource.TOPIC, topic):
-            raise denial(Resource.TOPIC)
+        if not call.allows(_TOPIC, topic):
+            raise denial(_TOPIC)
         if double:
             raise KafkaError(ErrorCode.INVALID_REQUEST)
         partition = services.partitions.hosted(topic, asked.partition_index)
         partition.check_epoch(asked.current_leader_epoch)
-        if asked.timestamp not in NOT_OF_THE_END:
+        timestamp = asked.timestamp
+        found: OffsetAtTime | None
+        if timestamp in NOT_OF_THE_END:
+            _check_version(timestamp, call.version)
+            found = yield from _boundary(partition, timestamp, searches.began)
+        else:
             services.partitions.check_lease(partition)
-        found = yield from _find(services, request, partition, asked.timestamp, call.version, searches)
+            _check_version(timestamp, call.version)
+            end = _readable_end(request, partition, call.version)
+            if timestamp == LATEST:
+                found = end, UNKNOWN, partition.leader_epoch
+            elif timestamp >= 0 and partition.tier is None and ends_before(partition.log, timestamp):
+                found = None  # starting a search would cost more than all other work for this partition
+            else:
+                found = yield from _search(services, request, partition, timestamp, end, searches)
     except KafkaError as error:
         answer.error_code = error.code
     else:
@@ -198,28 +227,31 @@ def _answer(
     yield 1
 
 
-def _find(
+def _check_version(timestamp: int, version: int) -> None:
+    if timestamp < EARLIEST and version < FIRST_VERSION_WITH.get(timestamp, 1 << 15):
+        raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
+
+
+def _readable_end(request: ListOffsetsRequest, partition: Partition, version: int) -> int:
+    """Return the offset up to which a consumer with the request's isolation level can read."""
+    # A new leader's high watermark may still be below the previous leader's, so refuse to answer until it has caught up
+    # (rule 20, KIP-207).
+    if not partition.is_watermark_current:
+        known = version >= FIRST_WITH_OFFSET_NOT_AVAILABLE
+        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE if known else ErrorCode.LEADER_NOT_AVAILABLE)
+    decided = request.isolation_level == READ_COMMITTED
+    return partition.last_stable_offset if decided else partition.high_watermark
+
+
+def _search(
     services: Services,
     request: ListOffsetsRequest,
     partition: Partition,
     timestamp: int,
-    version: int,
+    end: int,
     searches: _Searches,
 ) -> Steps[OffsetAtTime | None]:
-    """Return offset, timestamp and leader epoch for `timestamp`; None if there is no such record."""
-    if timestamp < EARLIEST and version < FIRST_VERSION_WITH.get(timestamp, 1 << 15):
-        raise KafkaError(ErrorCode.UNSUPPORTED_VERSION)
-    # A new leader's high watermark may still be below the previous leader's, so refuse to answer until it has caught up
-    # (rule 20, KIP-207).
-    if timestamp not in NOT_OF_THE_END and not partition.is_watermark_current:
-        known = version >= FIRST_WITH_OFFSET_NOT_AVAILABLE
-        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE if known else ErrorCode.LEADER_NOT_AVAILABLE)
-    decided = request.isolation_level == READ_COMMITTED
-    end = partition.last_stable_offset if decided else partition.high_watermark
-    if timestamp == LATEST:
-        return end, UNKNOWN, partition.leader_epoch
-    if timestamp in NOT_OF_THE_END:
-        return (yield from _boundary(partition, timestamp, searches.began))
+    """Return offset, timestamp and leader epoch for `timestamp`; None if there is no such record below `end`."""
     find = services.partitions.searches.find
     # As in Kafka, search up to the high watermark even for read_committed. A result at or beyond `end` is dropped below.
     if timestamp == MAX_TIMESTAMP:

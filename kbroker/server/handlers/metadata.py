@@ -25,7 +25,7 @@ from kbroker.protocol.messages.metadata import (
     MetadataResponseBroker,
     MetadataResponseTopic,
 )
-from kbroker.protocol.wire import ZERO_UUID
+from kbroker.protocol.wire import ZERO_UUID, compile_builder
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.levels import required
@@ -41,6 +41,10 @@ from kbroker.server.services import Services
 # the connection. So a stopping broker is not listed for this client. KafkaJS and @platformatic/kafka have the opposite
 # problem, and crash if their former leader is missing.
 _AVOIDS_STOPPING_BROKERS = "kafka-python"
+
+_topic_of = compile_builder(
+    MetadataResponseTopic, "name", "topic_id", "is_internal", "partitions", "topic_authorized_operations"
+)
 
 
 def handle_metadata(services: Services, call: Call, request: MetadataRequest) -> Steps[MetadataResponse]:
@@ -223,13 +227,8 @@ class _ResponseBuilder:
 
     def topic(self, topic: Topic) -> MetadataResponseTopic:
         """Return the response's entry for a topic that exists."""
-        return MetadataResponseTopic(
-            name=topic.name,
-            topic_id=topic.id.bytes,
-            is_internal=topic.name in INTERNAL_TOPICS,
-            partitions=self._answers.partitions(topic, self._state, self._view),
-            topic_authorized_operations=self._operations(topic.name),
-        )
+        name, partitions = topic.name, self._answers.partitions(topic, self._state, self._view)
+        return _topic_of(name, topic.wire_id, name in INTERNAL_TOPICS, partitions, self._operations(name))
 
     def _of_id(self, wire_id: bytes) -> MetadataResponseTopic:
         topic = self._state.topics_by_wire_id.get(wire_id)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from kbroker.cooperative import Steps, Work, slices, wait_for_value
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from kbroker.cooperative import SLICE, Steps, Work, wait_for_value
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import FetchedOffsets, Fetcher, Offset
 from kbroker.protocol.messages.offsets import (
@@ -16,13 +19,17 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 )
-from kbroker.protocol.wire import ZERO_UUID
+from kbroker.protocol.wire import ZERO_UUID, compile_builder
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import TIMES_MAX, named_too_often, shown_topics
 from kbroker.server.services import Services
 
-NOTHING = Offset(-1, -1, "", -1, -1, ZERO_UUID)  # the result for a partition without a committed offset
+P = TypeVar("P")
+
+NOTHING: Final = Offset(
+    -1, -1, "", -1, -1, ZERO_UUID
+)  # the result for a partition without a committed offset
 
 # From this version on, the response has a top-level error. Earlier versions repeat the error in each partition.
 ERROR_OF_ALL_FROM = 2
@@ -32,6 +39,22 @@ REPEATED_ERRORS = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROG
 REPEATED_ERRORS_UNTIL = 3
 MANY_GROUPS_FROM = 8
 TOPIC_IDS_FROM = 10
+
+# Reading an enum's member is too slow for a loop over topics.
+_TOPIC: Final = Resource.TOPIC
+_NO_ERROR: Final = ErrorCode.NONE
+# The structs of a response for one group, and of a response for many groups.
+_PARTITION_FIELDS: Final = (
+    "partition_index",
+    "committed_offset",
+    "committed_leader_epoch",
+    "metadata",
+    "error_code",
+)
+_partition_of: Final = compile_builder(OffsetFetchResponsePartition, *_PARTITION_FIELDS)
+_topic_of: Final = compile_builder(OffsetFetchResponseTopic, "name", "partitions")
+_group_partition_of: Final = compile_builder(OffsetFetchResponsePartitions, *_PARTITION_FIELDS)
+_group_topic_of: Final = compile_builder(OffsetFetchResponseTopics, "name", "topic_id", "partitions")
 
 
 def handle_offset_fetch(
@@ -116,27 +139,12 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
             of_each = error
         else:
             return OffsetFetchResponse(error_code=error)
+    if not request.require_stable:
+        fetched = FetchedOffsets(fetched.error, fetched.offsets)
     topics = []
     for name, indexes in by_topic:
         code = of_each or _topic_error(call, name)
-        found = {} if code else fetched.offsets
-        unstable = fetched.unstable if request.require_stable and not code else ()
-        yield 1
-        topics.append(topic := OffsetFetchResponseTopic(name=name))
-        for some in slices(indexes):
-            topic.partitions += [
-                OffsetFetchResponsePartition(
-                    partition_index=index,
-                    committed_offset=offset.offset,
-                    committed_leader_epoch=offset.leader_epoch,
-                    metadata=offset.metadata,
-                    error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT if where in unstable else code,
-                )
-                for index in some
-                for where in ((name, index),)
-                for offset in (NOTHING if where in unstable else found.get(where, NOTHING),)
-            ]
-            yield len(some)
+        topics.append(_topic_of(name, (yield from _partitions(_partition_of, name, indexes, code, fetched))))
     return OffsetFetchResponse(topics=topics, error_code=error)
 
 
@@ -162,15 +170,17 @@ def _topic_error(call: Call, name: str | None) -> ErrorCode:
     """Return the error code for all partitions of a topic. `name` is None if the topic id is unknown."""
     if name is None:
         return ErrorCode.UNKNOWN_TOPIC_ID
-    return ErrorCode.NONE if call.allows(Resource.TOPIC, name) else ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    return _NO_ERROR if call.allows(_TOPIC, name) else ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 def _by_topic(call: Call, fetched: FetchedOffsets) -> Work[list[tuple[str, list[int]]]]:
     """Return the partitions that have offsets, grouped by topic and sorted. Omit unauthorized topics."""
     topics: dict[str, list[int]] = {}
-    for name, index in fetched.offsets:
+    for number, (name, index) in enumerate(fetched.offsets, 1):
         topics.setdefault(name, []).append(index)
-        yield 1
+        if number % SLICE == 0:
+            yield SLICE
+    yield len(fetched.offsets) % SLICE
     names = yield from shown_topics(call, topics)
     return [(name, sorted(topics[name])) for name in names]
 
@@ -189,7 +199,7 @@ def _group(
             topic = services.cluster.state.topics.get(name) if by_id else None
             # A response with topic ids omits deleted topics, because they no longer have an id.
             if topic is not None or not by_id:
-                wanted.append((ZERO_UUID if topic is None else topic.id.bytes, name, name, indexes))
+                wanted.append((ZERO_UUID if topic is None else topic.wire_id, name, name, indexes))
             yield 1
     else:
         for each in asked.topics:
@@ -208,9 +218,9 @@ def _group(
         fetched = FetchedOffsets(fetched.error, fetched.offsets)
     group = OffsetFetchResponseGroup(group_id=asked.group_id)
     for topic_id, name, known_as, indexes in wanted:
-        answer = OffsetFetchResponseTopics(name=name, topic_id=topic_id)
-        group.topics.append(answer)
-        yield from _partitions(call, answer, known_as, indexes, fetched)
+        error = _topic_error(call, known_as)
+        answers = yield from _partitions(_group_partition_of, known_as or "", indexes, error, fetched)
+        group.topics.append(_group_topic_of(name, topic_id, answers))
     return group
 
 
@@ -223,26 +233,24 @@ def _name(services: Services, by_id: bool, asked: OffsetFetchRequestTopics) -> s
 
 
 def _partitions(
-    call: Call,
-    answer: OffsetFetchResponseTopics,
-    known_as: str | None,
+    build: Callable[[int, int, int, str, ErrorCode], P],
+    topic: str,
     indexes: list[int],
+    error: ErrorCode,
     fetched: FetchedOffsets,
-) -> Work[None]:
-    error = _topic_error(call, known_as)
-    found, unstable = ({}, frozenset()) if error else (fetched.offsets, fetched.unstable)
-    yield 1
-    for some in slices(indexes):
-        answer.partitions += [
-            OffsetFetchResponsePartitions(
-                partition_index=index,
-                committed_offset=offset.offset,
-                committed_leader_epoch=offset.leader_epoch,
-                metadata=offset.metadata,
-                error_code=ErrorCode.UNSTABLE_OFFSET_COMMIT if where in unstable else error,
-            )
-            for index in some
-            for where in ((known_as or "", index),)
-            for offset in (NOTHING if where in unstable else found.get(where, NOTHING),)
-        ]
-        yield len(some)
+) -> Work[list[P]]:
+    """Return the response's entries for some partitions of a topic. If there is an `error`, they have no offsets."""
+    found, unstable = fetched.offsets, fetched.unstable
+    answers: list[P] = []
+    for index in indexes:
+        if error:
+            offset, code = NOTHING, error
+        elif unstable and (topic, index) in unstable:
+            offset, code = NOTHING, ErrorCode.UNSTABLE_OFFSET_COMMIT
+        else:
+            offset, code = found.get((topic, index), NOTHING), error
+        answers.append(build(index, offset.offset, offset.leader_epoch, offset.metadata, code))
+        if len(answers) % SLICE == 0:
+            yield SLICE
+    yield 1 + len(answers) % SLICE
+    return answers

@@ -109,6 +109,17 @@ def find(
             return (start, *found[1:]) if found is not None and found[0] < start else found
 
 
+def ends_before(log: SearchedLog, timestamp: int) -> bool:
+    """Return whether all records are known to be older than `timestamp`, so that `find` would find none.
+
+    This reads nothing from the disk, and returns False if a segment's timestamps are not in memory.
+    """
+    for segment in reversed(log.segments):
+        if not segment.timestamps_known or segment.max_timestamp >= timestamp:
+            return False
+    return True
+
+
 def _is_unchanged(log: SearchedLog, start: int, truncations: int, segments: list[Segment]) -> bool:
     return start == log.start and truncations == log.truncations and segments == log.segments[: len(segments)]
 

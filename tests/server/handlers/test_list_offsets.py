@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kbroker.cooperative import SLICE
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.list_offsets import (
     ListOffsetsPartition,
@@ -198,6 +199,19 @@ def test_a_partition_that_is_named_twice_is_refused(client, topic):
     )
 
     assert {ErrorCode.INVALID_REQUEST} == {part.error_code for part in answer.topics[0].partitions}
+
+
+def test_only_the_repeated_partition_of_a_long_list_is_refused(client, topic):
+    client.create(topic, 2)
+    asked = [
+        ListOffsetsPartition(partition_index=index, timestamp=LATEST) for index in (*range(2 * SLICE), 0)
+    ]
+    request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=asked)])
+
+    codes = [each.error_code for each in client.ask(request, 7).topics[0].partitions]
+
+    unknown = [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * (2 * SLICE - 2)
+    assert [ErrorCode.INVALID_REQUEST, ErrorCode.NONE, *unknown, ErrorCode.INVALID_REQUEST] == codes
 
 
 @pytest.mark.parametrize("time", [-7, -100, -(2**63)])
