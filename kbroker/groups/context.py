@@ -50,7 +50,7 @@ class GroupContext(NamedTuple):
     clock: Clock
     alarms: Alarms
     env: GroupEnvironment
-    feature_level: Callable[[], int]
+    allows_level: Callable[[int], bool]  # see `FeatureGate.allows`
     # Makes the cluster use a feature level, which keeps older brokers out. See `FeatureGate.require`.
     require_level: Callable[[int, OnRequired], None]
     commit_timeout_ms: Callable[[], int]

@@ -85,6 +85,7 @@ class GroupCoordinator:
         threads: Threads,
         random: Random,
         leased: Callable[[], bool] = lambda: True,
+        allows_level: Callable[[int], bool] = lambda level: True,
         require_level: Callable[[int, OnRequired], None] = lambda level, done: done(None),
     ) -> None:
         self._settings = settings
@@ -123,7 +124,7 @@ class GroupCoordinator:
             clock=clock,
             alarms=Alarms(clock, scheduler.groups, _tick_group),
             env=self.env,
-            feature_level=lambda: max(state.feature_level, state.level_in_use),
+            allows_level=allows_level,
             require_level=require_level,
             commit_timeout_ms=lambda: settings.offsets_commit_timeout_ms,
             loaders=JobSemaphore(1, scheduler.shards),

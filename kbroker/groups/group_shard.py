@@ -424,7 +424,8 @@ class GroupShard:
     def _restore(self, group_id: str, found: LoadedGroup) -> Work[Group]:
         """Create a group from its records. If that is not possible, create an empty classic group to keep the offsets."""
         env = self.context.env
-        if found.kind == CLASSIC or KINDS[found.kind].level <= self.context.feature_level():
+        # A share group from Kafka's log cannot write while an old registration holds back its feature level.
+        if self.context.allows_level(KINDS[found.kind].level):
             kind: Kind = module_of(found.kind if found.records else CLASSIC)
             try:
                 return (yield from kind.restore_group(group_id, found.records, env, self.now()))

@@ -113,6 +113,7 @@ def build_services(
         threads=threads,
         random=random,
         leased=membership.leased,
+        allows_level=gate.allows,
         require_level=gate.require,
     )
     catch_up = CatchUp(cluster, scheduler.groups)

@@ -85,7 +85,7 @@ def handle_create_acls(
     """CreateAcls: v1-3.
 
     The valid ACLs take effect together, and an ACL that already exists is not an error. A host may be a network
-    (KIP-1276). In that case, the whole request gets UNSUPPORTED_VERSION while an older broker is registered.
+    (KIP-1276).
     v2 flexible · v3 user resources (KIP-373)
     """
     refusal = _refusal(services, len(request.creations))
@@ -116,8 +116,9 @@ def _allow_networks(services: Services, acls: list[Acl]) -> Steps[KafkaError | N
         if any(names_network(acl.host) for acl in acls):
             yield from use_level(services, NETWORK_ACLS)
     except KafkaError as error:
-        code = error.code if error.code is ErrorCode.UNSUPPORTED_VERSION else ErrorCode.NOT_CONTROLLER
-        return KafkaError(code, f"An ACL in the request specifies a network. {error.message}")
+        return KafkaError(
+            ErrorCode.NOT_CONTROLLER, f"An ACL in the request specifies a network. {error.message}"
+        )
     return None
 
 
