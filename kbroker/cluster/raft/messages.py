@@ -1,7 +1,7 @@
 """The messages that brokers exchange about the Raft log, and their codec: MessagePack arrays, tag first.
 
-Add a new field at the end, with a default, so that older brokers skip it. Send a new message type only to peers whose
-version supports it (see `Peers.version_of`).
+Add a new field at the end, with a default, so that older brokers skip it. Send a new message type only once the cluster's
+feature level shows that all brokers support it.
 """
 
 from __future__ import annotations
