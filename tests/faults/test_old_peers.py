@@ -97,6 +97,20 @@ def test_a_refused_broker_that_won_the_election_leaves_it_to_the_old_ones(new_cl
     assert [b"served"] == values(cluster, "t")
 
 
+def test_old_and_new_brokers_that_start_together_do_not_form_one_cluster(new_cluster):
+    cluster = cluster_of(new_cluster, VERSION_0_21)
+    cluster.stop(0, 1, 2)
+
+    cluster.start(1, 2, wait=False)
+    cluster.home = None
+    cluster.start(0, wait=False)
+
+    # The election decides whether the new broker stops, or refuses the old ones as their controller.
+    eventually(lambda: "a version before 0.23" in cluster[0].log(latest=True), "one side is refused")
+    assert "broker is too old for this cluster" not in cluster[0].log(latest=True)
+    cluster.start(1, 2)
+
+
 def test_an_old_broker_that_is_not_a_voter_is_found_too(new_cluster):
     cluster = cluster_of(new_cluster, VERSION_0_24_1)
     cluster.home = home_of(VERSION_0_21)
