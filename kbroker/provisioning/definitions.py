@@ -210,7 +210,7 @@ def encode(definitions: Definitions) -> str:
         "quotas": msgspec.to_builtins(definitions.quotas),
         "users": [user.name for user in definitions.users],
     }
-    # Omit an empty `groups` section, because kbroker versions before 0.6.0 reject a file that has one.
+    # Omit an empty `groups` section, which would let --prune delete the group configs of the file's prefixes.
     if definitions.groups:
         sections["groups"] = msgspec.to_builtins(definitions.groups)
     parts = [f'  "format": {FORMAT}']

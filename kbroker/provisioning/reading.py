@@ -249,8 +249,8 @@ async def _other_groups(
 ) -> None:
     """Add to `state` the configs of the groups that match `is_wanted` and have not been read yet.
 
-    A non-retriable error is stored in `state.missing_groups` instead of being raised, so that an export still succeeds,
-    as it did before 0.6.0.
+    A non-retriable error is stored in `state.missing_groups` instead of being raised, so that an export still succeeds
+    for a user who may not read the groups' configs.
     """
     try:
         try:

@@ -1,7 +1,7 @@
 """`ProvidedTopics`: the state of the `kafka_topic` fixture's topic on a broker that belongs to one test.
 
-A *provided* topic is created before the test starts. An *expected* topic is not created in advance, because tests
-written for version 0.1.0 create it with their own clients or rely on its absence. The broker's helper methods treat an
+A *provided* topic is created before the test starts. An *expected* topic is not created in advance, because the manual
+lets tests create it with their own clients or rely on its absence. The broker's helper methods treat an
 expected topic as empty until it exists.
 """
 
