@@ -35,9 +35,10 @@ from bench.cases import (
     LOADED,
     SIDE_BY_SIDE,
 )
-from bench.common import Bench, StallsChoice
+from bench.common import Bench, StallsChoice, ToolsChoice
 from bench.metrics import BEFORE, CLOUD
 from bench.options import FSYNC_CASES, FULL, options
+from bench.page import commands as page_commands
 from bench.page import plan
 from bench.page import rounds as page_rounds
 from bench.page import run as page_run
@@ -46,7 +47,7 @@ from bench.profiles.table import ProfilesChoice
 from bench.racks import CLUSTER_SIZES
 from tools import kafka
 
-PAGE_RESULT = "page.json"
+PAGE_RESULT, TOOLS_RESULT = "page.json", "tools.json"
 
 
 def main(argv: list[str]) -> int:
@@ -95,7 +96,7 @@ def main(argv: list[str]) -> int:
             else f"at least {keyed.ROW_BYTES_MIN >> 20} MiB, and {common.LATENCY_S_MIN:g} s at a fixed rate"
         )
         facts["rounds of keyed"] = f"{asked.keyed.rounds} of {length}"
-    if not asked.no_touch and asked.only != ["stalls"]:
+    if not asked.no_touch and not set(asked.only) <= {"stalls", "tools"}:
         say("touching all free memory")
         facts["memory touched first"] = f"{machine.touch_memory() / 1e9:.1f} GB"
     folder = Path(tempfile.mkdtemp(prefix="run-", dir=asked.data))
@@ -119,11 +120,14 @@ def main(argv: list[str]) -> int:
             stalls=StallsChoice(tuple(each.name for each in asked.scenes), asked.size, asked.profile),
             profiles=ProfilesChoice(asked.profiles, asked.clients),
             cluster_sizes=asked.brokers,
+            tools=asked.tools,
         )
         if "services" in asked.only:
             facts["rounds of services"] = (
                 f"{asked.keyed.rounds} of {services.round_s(bench):g} s, kbroker with fsync"
             )
+        if "tools" in asked.only:
+            facts["rounds of tools"] = str(asked.tools.rounds)
         if "distance" in asked.only and (reason := delayed_network.missing()):
             asked.only.remove("distance")
             bench.notes.append(f"Skipped the distance case: {reason}")
@@ -135,6 +139,8 @@ def main(argv: list[str]) -> int:
             finally:  # a run that is interrupted keeps its figures
                 bench.notes += [f"not measured: {problem}" for problem in bench.failed]
                 write(bench, facts, asked.out or asked.data, asked.disk)
+                if "tools" in asked.only:
+                    write_tools(bench, facts, asked)
     return 1 if bench.failed else 0
 
 
@@ -226,6 +232,16 @@ def write(bench: Bench, facts: dict[str, str], folder: Path, disk: str) -> None:
     for note in bench.notes:
         print(note)
     print(f"\n{as_markdown}\n{as_json}")
+
+
+def write_tools(bench: Bench, facts: dict[str, str], asked: argparse.Namespace) -> None:
+    """Save the result from which the manual's table of the commands is generated."""
+    short = asked.tools.quick or asked.tools.rounds < ToolsChoice().rounds
+    method = page_run.method_of(bench, facts, asked.warm_s, touched=False, short=short)
+    result, path = page_commands.result_of(bench.values, method), (asked.out or asked.data) / TOOLS_RESULT
+    path.write_text(result.as_json())
+    if not result.trial:
+        print(f"To update the manual, run `python -m bench.page.commands {path}`.")
 
 
 if __name__ == "__main__":

@@ -32,6 +32,7 @@ from bench import (
     wide,
 )
 from bench.brokers import Peer
+from bench.commands.case import tools
 from bench.common import Bench
 from bench.profiles.case import profiles
 from bench.stalls.case import stalls
@@ -72,6 +73,7 @@ ON_REQUEST = frozenset(
         "many-brokers",
         "stalls",
         "profiles",
+        "tools",
         *bursts.CASES,
     }
 )
@@ -133,6 +135,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
 SIDE_BY_SIDE: dict[str, Callable[[Bench, list[str]], None]] = {
     "profiles": profiles,
     "services": services.services,
+    "tools": tools,
 }
 LOADED: dict[str, Callable[[Bench, Peer], None]] = {
     "produce": loaded.produce,

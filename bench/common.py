@@ -51,6 +51,14 @@ class StallsChoice:
     profile: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class ToolsChoice:
+    """The options of the case `tools`."""
+
+    rounds: int = 3
+    quick: bool = False  # one size, which is smaller than the usual two
+
+
 @dataclass(slots=True)
 class Bench:
     """The figures so far, and how long each case may take."""
@@ -68,6 +76,7 @@ class Bench:
     service_rows: tuple[ServiceRow, ...] = SERVICE_ROWS  # they use the rounds and seconds of `keyed`
     stalls: StallsChoice = field(default_factory=StallsChoice)
     profiles: ProfilesChoice = field(default_factory=ProfilesChoice)
+    tools: ToolsChoice = field(default_factory=ToolsChoice)
     cluster_sizes: tuple[int, ...] = CLUSTER_SIZES  # of the case `many-brokers`
     values: dict[str, dict[str, list[float]]] = field(default_factory=dict)  # metric -> broker -> rounds
     client_busy: dict[str, dict[str, float]] = field(default_factory=dict)

@@ -46,9 +46,11 @@ def verdict(metric: Metric, spread: Spread) -> str:
     return "better" if (spread.low > 1) == metric.more_is_better else "WORSE"
 
 
-def rows(values: Mapping[str, Mapping[str, Sequence[float]]]) -> Iterator[tuple[str, ...]]:
+def rows(
+    values: Mapping[str, Mapping[str, Sequence[float]]], metrics: Sequence[Metric] = METRICS
+) -> Iterator[tuple[str, ...]]:
     """Yield a row of the table for each metric that both builds have figures of."""
-    for metric in METRICS:
+    for metric in metrics:
         of = values.get(metric.key, {})
         before, now = of.get(BEFORE, ()), of.get("kbroker", ())
         pairs = [(old, new) for old, new in zip(before, now, strict=False) if old]

@@ -38,8 +38,10 @@ SYSCTLS = {
     "tcp_congestion_control": "reno",
 }
 # `iif lo` matches the packets that programs send. Those that return from the device go on to the local table.
+# librdkafka resolves IPv4 addresses only on a machine that has one besides 127.0.0.1.
 IP_COMMANDS = f"""\
 link set lo up
+address add 127.0.0.2/8 dev lo
 link set {DEVICE} up mtu 9000 txqueuelen 10000
 route add 127.0.0.1 dev {DEVICE} src 127.0.0.1 table 1
 rule add pref 1 iif lo lookup 1

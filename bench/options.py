@@ -21,7 +21,7 @@ from bench.cases import (
     ON_REQUEST,
     SIDE_BY_SIDE,
 )
-from bench.common import StallsChoice
+from bench.common import StallsChoice, ToolsChoice
 from bench.metrics import CLOUD, DISKS, LOCAL
 from bench.page import plan
 from bench.profiles.table import CLIENTS, PROFILES, Client, Profile
@@ -121,7 +121,8 @@ def _add_run_options(parser: argparse.ArgumentParser) -> None:
         "--rounds",
         type=int,
         help="number of rounds, whose median is reported (default: 3, or 12 with --before). "
-        "Without --page, keyed, deployed and services default to 1, or 6 with --before",
+        "Without --page, keyed, deployed and services default to 1, or 6 with --before. "
+        "tools always defaults to 3",
     )
 
 
@@ -199,6 +200,7 @@ def _fill_in_lengths(asked: argparse.Namespace) -> None:
     seconds = asked.seconds or (QUICK["seconds"] if asked.quick else None)
     rounds = asked.rounds or (KEYED_PAIRS if asked.before and not asked.quick else 1)
     asked.keyed = keyed_rows.Choice(asked.rows, asked.setups, rounds, seconds)
+    asked.tools = ToolsChoice(asked.rounds or (1 if asked.quick else ToolsChoice().rounds), asked.quick)
     for name, value in (QUICK if asked.quick else COMPARED if asked.before else FULL).items():
         if getattr(asked, name, None) is None:
             setattr(asked, name, value)
@@ -236,7 +238,7 @@ def _select_cases(parser: argparse.ArgumentParser, asked: argparse.Namespace) ->
         parser.error(f"--before does not support these cases: {', '.join(sorted(single))}.")
     if unknown := set(asked.only) - set(CASES):
         parser.error(f"Unknown case {', '.join(sorted(unknown))}. Choose from {', '.join(CASES)}.")
-    if set(asked.only) <= KBROKER_ONLY:
+    if set(asked.only) <= KBROKER_ONLY | {"tools"}:
         asked.peer = "kbroker"
 
 
