@@ -60,7 +60,8 @@ FAMILIES = (
         "F",
         "tests/sim/spec/leases.py",
         "A *lease* is the time after a heartbeat in which a running broker cannot be fenced for silence. "
-        "*Old* versions, before 0.12, do not register their session timeout.",
+        "*Old* versions, before 0.12, do not register their session timeout. Their clusters are upgraded "
+        "with all brokers stopped, which ends every lease.",
     ),
     Family(
         "Heartbeats",
