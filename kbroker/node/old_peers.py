@@ -76,7 +76,8 @@ class OldPeers:
                 f"{_TOO_OLD} is running on {brokers(running)}, and a rolling upgrade to {__version__} needs "
                 f"{features.OLDEST_ROLLING_VERSION} or later. Either upgrade all brokers to {BRIDGE_VERSION} first, "
                 "one at a time and beginning with this one, or stop all brokers and then start them with "
-                f"{__version__}. Keep the data directories in both cases ({_PAGE})"
+                f"{__version__}. Keep the data directories in both cases, and do not start this broker's former "
+                f"version again ({_PAGE})"
             )
 
     def watch(self) -> None:
