@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
 import sys
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
@@ -46,6 +47,20 @@ ASK_AGAIN_SECONDS = 1.0
 TRANSACTION_SECONDS_MAX, TRANSACTION_CHECK_SECONDS = 10.0, 0.1
 # A wait that lasts longer than this is announced on a terminal.
 QUIET_SECONDS = 1.0
+
+
+def record_output() -> BinaryIO:
+    """Return the binary stdout for a sink, after giving it a buffer if it has none.
+
+    With PYTHONUNBUFFERED, a signal can end a write early without an error. A group member would then commit records that
+    it has not printed. A buffered stream writes the rest.
+    """
+    text = sys.stdout
+    if isinstance(text.buffer, io.RawIOBase):
+        sys.stdout = open(  # noqa: SIM115
+            text.fileno(), "w", buffering=1, encoding=text.encoding, errors=text.errors, closefd=False
+        )
+    return sys.stdout.buffer
 
 
 class Reader:

@@ -40,6 +40,20 @@ def test_a_signal_ends_following_without_a_word(process, cli, topic, how, code):
     assert (code, b"", b"") == (consumer.returncode, out, err)
 
 
+def test_a_signal_during_an_unbuffered_write_commits_only_printed_records(
+    process, environment, broker, topic
+):
+    environment["PYTHONUNBUFFERED"] = "1"
+    broker.produce(topic, *["x" * 999] * 500, partition=0)  # one batch, which is larger than a pipe's buffer
+    consumer = process("consume", topic, "-g", topic, bufsize=0)
+    first = consumer.stdout.read(1)
+
+    consumer.send_signal(signal.SIGTERM)
+
+    rest, _ = consumer.communicate(timeout=LIMIT_S)
+    assert 500 == broker.committed_offsets(topic)[topic, 0] == (first + rest).count(b"\n")
+
+
 def test_ctrl_c_ends_a_producer_that_waits_for_a_line(process, topic, broker):
     producer = process("produce", topic)
     producer.stdin.write(b"first\n")

@@ -22,7 +22,7 @@ from kbroker.cli.kafka_tools.flags import (
     warn,
 )
 from kbroker.cli.kafka_tools.formatter import DEFAULTS, Formatter
-from kbroker.cli.reading import Reader, follow, read_as_member
+from kbroker.cli.reading import Reader, follow, read_as_member, record_output
 from kbroker.client.admin import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.isolation import LEVELS
@@ -134,7 +134,7 @@ def _formatter(flags: Namespace) -> Formatter:
     for part, deserializer in (("key", flags.key_deserializer), ("value", flags.value_deserializer)):
         if deserializer:
             options[f"{part}.deserializer"] = deserializer
-    return Formatter(sys.stdout.buffer, options, safe=sys.stdout.isatty())
+    return Formatter(record_output(), options, safe=sys.stdout.isatty())
 
 
 async def _read(reader: Reader, flags: Namespace, start: Position, *, create: bool) -> None:
