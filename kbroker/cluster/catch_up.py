@@ -5,23 +5,23 @@ from __future__ import annotations
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.model import NO_BROKER
 
-# A broker no longer counts as catching up if it has joined no ISR for this long. The controller tolerates some delays
-# in a broker that is catching up, so without this limit a slow disk could stay hidden.
+# A broker no longer counts as catching up if it has joined no in-sync set for this long. The controller tolerates some
+# delays in a broker that is catching up, so without this limit a slow disk could stay hidden.
 STALLED_SECONDS = 300.0
 
 _Key = tuple[str, int]
 
 
 class CatchUp:
-    """One broker's progress in joining its ISRs after startup, fencing or a reassignment.
+    """One broker's progress in joining its in-sync sets after startup, fencing or a reassignment.
 
-    A broker that was dropped from an ISR for being slow does not count as catching up.
+    A broker that was dropped from an in-sync set for being slow does not count as catching up.
     """
 
     def __init__(self, state: ClusterState, broker: int) -> None:
         self._state = state
         self._broker = broker
-        # The partitions whose ISR the broker has not rejoined since it was fenced. None means all partitions.
+        # The partitions whose in-sync set the broker has not rejoined since it was fenced. None means all partitions.
         self._missed: set[_Key] | None = None
         # The partitions in `_missed`, and those that are being reassigned to the broker.
         self._backlog: set[_Key] = set()
@@ -55,11 +55,11 @@ class CatchUp:
         self._is_stale = False
 
     def partitions_behind(self) -> int:
-        """Count this broker's replicas that are outside the ISR, except leaderless ones and those being moved here."""
+        """Count this broker's replicas outside the in-sync set, except leaderless ones and those being moved here."""
         return len(self._outside()[0])
 
     def _outside(self) -> tuple[set[_Key], set[_Key]]:
-        """Return two sets of this broker's partitions that have a leader, but whose ISR omits this broker.
+        """Return two sets of this broker's partitions that have a leader, but whose in-sync set omits this broker.
 
         The first set has its existing replicas, and the second has the replicas that reassignments are adding.
         """

@@ -58,7 +58,7 @@ class RegisterBroker(msgspec.Struct, frozen=True, array_like=True, tag="register
     lost: Sequence[tuple[UUID, int]] = []
     # The value in the broker's static configuration.
     min_insync_replicas: int | None = None
-    # The replicas that have lost only some records. The broker leaves their ISRs, unless it is the last member.
+    # The replicas that have lost only some records. The broker leaves their in-sync sets, unless it is the last member.
     damaged: Sequence[tuple[UUID, int]] = []
     cordoned: bool = False  # whether the broker's static configuration cordons it
     session_ms: int = 0  # the broker's session timeout, which is the length of its leases
@@ -249,21 +249,21 @@ class AdoptTopics(msgspec.Struct, frozen=True, array_like=True, tag="adopt"):
 
 
 class InSyncChange(msgspec.Struct, frozen=True, array_like=True):
-    """A partition's new ISR. `version` is the partition epoch on which the leader based the change."""
+    """A partition's new in-sync set. `version` is the partition epoch on which the leader based the change."""
 
     topic_id: UUID
     partition: int
     version: int
     isr: tuple[int, ...]
-    # Each broker that joins the ISR, with the broker epoch from its Fetch request.
+    # Each broker that joins the in-sync set, with the broker epoch from its Fetch request.
     joining: tuple[tuple[int, int], ...] = ()
 
 
 class AlterInSync(msgspec.Struct, frozen=True, array_like=True, tag="in-sync"):
-    """Apply a leader's ISR changes. Result: for each change, None or a KafkaError.
+    """Apply a leader's in-sync set changes. Result: for each change, None or a KafkaError.
 
-    A change that is based on the current partition epoch always raises that epoch, even if the new ISR is rejected or
-    unchanged. A delayed duplicate of the change can therefore never be applied.
+    A change that is based on the current partition epoch always raises that epoch, even if the new in-sync set is
+    rejected or unchanged. A delayed duplicate of the change can therefore never be applied.
     """
 
     leader: int

@@ -1,6 +1,7 @@
 """`Condition`: which replicas of a partition may have lost records or are damaged, and which can be trusted.
 
-A replica is *unproven* if it left the ISR after a crash, and *whole* if it has no known damage. This module does no I/O.
+A replica is *unproven* if it left the in-sync set after a crash, and *whole* if it has no known damage. This module
+does no I/O.
 """
 
 from __future__ import annotations
@@ -14,18 +15,18 @@ from kbroker.model import NO_BROKER
 
 
 class Stage(IntEnum):
-    """The stages of a damaged replica's repair. The repair ends when the replica has rejoined the ISR."""
+    """The stages of a damaged replica's repair. The repair ends when the replica has rejoined the in-sync set."""
 
-    DAMAGED = 1  # the replica still follows, but leads only if every ISR member is damaged
-    RELEASED = 2  # the replica has left the ISR, and is moving its damaged files aside
+    DAMAGED = 1  # the replica still follows, but leads only if every in-sync member is damaged
+    RELEASED = 2  # the replica has left the in-sync set, and is moving its damaged files aside
     COPYING = 3
 
 
 class Condition(msgspec.Struct, array_like=True):
     """The replicas of one partition that are damaged or may have lost records. Only `Leadership` changes this state."""
 
-    # The log end offset of each replica that left the ISR after a crash and may have lost records, by broker id. The
-    # high watermark does not advance until this dict is empty (rule 25b).
+    # The log end offset of each replica that left the in-sync set after a crash and may have lost records, by broker
+    # id. The high watermark does not advance until this dict is empty (rule 25b).
     unproven: dict[int, int] = {}
     # The log end offsets that replicas report while the partition has no leader, by broker id. An election compares
     # them to find the longest log.
@@ -51,7 +52,7 @@ class Condition(msgspec.Struct, array_like=True):
         return tuple(each for each in replicas if not self.is_damaged(each))
 
     def may_join(self, replica: int, leader: int) -> bool:
-        """Return whether a replica may join the ISR.
+        """Return whether a replica may join the in-sync set.
 
         A damaged replica may join only if its repair has not begun and the leader is damaged too.
         """
@@ -60,9 +61,9 @@ class Condition(msgspec.Struct, array_like=True):
         return not self.is_damaged(replica)
 
     def proven(self, isr: Sequence[int], replicas: Sequence[int], majority: int) -> Sequence[int]:
-        """Return the replicas that may enter the ISR after crashes, because their logs are the longest (rule 25c).
+        """Return the replicas that may enter the in-sync set after crashes, because their logs are the longest (rule 25c).
 
-        `unproven` has the ISR members that crashed. Once they are a majority of the replicas, at least one of them
+        `unproven` has the in-sync members that crashed. Once they are a majority of the replicas, at least one of them
         still has all committed records, because one bad disk cannot have shortened all their logs. Undetected damage
         only shortens a log, so the longest of these logs has all committed records too.
         """
@@ -77,8 +78,8 @@ class Condition(msgspec.Struct, array_like=True):
             return _longest(ends) if compared or not self.whole(isr) else ()
         if isr or not self.unproven:
             return _longest(self.unproven) if compared and not self.whole(isr) else ()
-        # All former ISR members are damaged, so also compare the undamaged replicas from outside the ISR, whose logs
-        # may be longer.
+        # All former members of the in-sync set are damaged, so also compare the undamaged replicas from outside the
+        # set, whose logs may be longer.
         others = self.whole(replicas)
         if any(each not in self.offered for each in others):
             return ()
@@ -96,7 +97,7 @@ class Condition(msgspec.Struct, array_like=True):
     def rank(self, replica: int) -> tuple[bool, bool, int]:
         """Return a replica's sort key for an unclean election, in which the highest key wins.
 
-        Undamaged logs rank first, then former ISR members, then longer logs. An empty log ranks last.
+        Undamaged logs rank first, then former in-sync members, then longer logs. An empty log ranks last.
         """
         end = self.end_of(replica) or 0
         return end > 0 and not self.is_damaged(replica), end > 0 and replica in self.unproven, end
@@ -109,7 +110,7 @@ class Condition(msgspec.Struct, array_like=True):
         self.repairs.pop(replica, None)
 
     def prune(self, isr: Sequence[int], replicas: Sequence[int]) -> None:
-        """Remove obsolete entries, such as those of unassigned replicas and the crash reports of ISR members."""
+        """Remove obsolete entries, such as those of unassigned replicas and the crash reports of in-sync members."""
         for replica in {*self.unproven, *self.offered, *self.repairs}.difference(replicas):
             self.forget(replica)
         for member in self.whole(isr):

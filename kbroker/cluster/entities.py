@@ -239,8 +239,8 @@ class Change:
     def __init__(self) -> None:
         self.topics_created: list[Topic] = []
         self.topics_deleted: list[Topic] = []
-        # The partitions that were added to existing topics, and those whose leader, leader epoch, replicas or ISR may
-        # have changed.
+        # The partitions that were added to existing topics, and those whose leader, leader epoch, replicas or in-sync
+        # set may have changed.
         self.partitions_changed: list[tuple[Topic, int]] = []
         # The partitions that a CreatePartitions command added. A snapshot lists none, because their age is unknown.
         self.partitions_added: list[tuple[Topic, range]] = []

@@ -22,8 +22,8 @@ from math import inf
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.model import NO_BROKER
 
-# A broker that has been out of an ISR for this long may report "not ready". It keeps doing so until it has been back in
-# the ISR for the same time, because a slow follower briefly rejoins every few seconds.
+# A broker that has been out of an in-sync set for this long may report "not ready". It keeps doing so until it has been
+# back in the set for the same time, because a slow follower briefly rejoins every few seconds.
 OUT_OF_SYNC_SECONDS = 15.0
 
 _Key = tuple[str, int]
@@ -35,16 +35,17 @@ class EvictionGuard:
     def __init__(self, state: ClusterState, broker: int) -> None:
         self._state = state
         self._broker = broker
-        # The partitions that may be under-replicated. All other partitions have a full ISR, and need not be scanned.
+        # The partitions that may be under-replicated. All other partitions have a full in-sync set, and need not be
+        # scanned.
         self._incomplete = {(topic.name, index) for topic, index, _ in state.partitions()}
-        # The brokers that are missing from an ISR that is at or below `min.insync.replicas`.
+        # The brokers that are missing from an in-sync set that is at or below `min.insync.replicas`.
         self._missing: set[int] = set()
-        # The brokers that have not been seen in all their ISRs since they registered.
+        # The brokers that have not been seen in all their in-sync sets since they registered.
         self._starting = set(state.brokers)
         self._epochs: dict[int, int] = {}
-        # When each broker's latest absence from an ISR began. A brief return does not end an absence.
+        # When each broker's latest absence from an in-sync set began. A brief return does not end an absence.
         self._left_at: dict[int, float] = {}
-        self._missed_at: dict[int, float] = {}  # when each broker was last seen outside an ISR
+        self._missed_at: dict[int, float] = {}  # when each broker was last seen outside an in-sync set
         self._is_stale = True
 
     def state_changed(self, change: Change) -> None:
@@ -55,7 +56,7 @@ class EvictionGuard:
         self._is_stale = True
 
     def look(self, now: float) -> None:
-        """Record which brokers are missing from an ISR that has no spare member. Call this about once a second."""
+        """Record which brokers are missing from an in-sync set that has no spare member. Call this about once a second."""
         if self._is_stale:
             self._is_stale = False
             self._read_state()

@@ -1,7 +1,7 @@
-"""`Leadership`: the effects of one command on leaders, ISRs and replicas. It runs as part of `ClusterState.apply`.
+"""`Leadership`: the effects of one command on leaders, in-sync sets and replicas. It runs as part of `ClusterState.apply`.
 
-Every ISR member holds all committed records, and only an unclean election chooses a replica outside the ISR. Rule
-numbers refer to the replication rules in docs/internals/rules.md.
+Every member of the in-sync set holds all committed records, and only an unclean election chooses a replica outside the
+set. Rule numbers refer to the replication rules in docs/internals/rules.md.
 
 Only ReportReplicas gives a partition a `Condition`. For a partition without one, all other commands behave as they do
 at earlier feature levels.
@@ -31,7 +31,7 @@ class Leadership:
     # -- Broker registration and fencing
 
     def registered(self, command: c.RegisterBroker, *, new_directory: bool) -> None:
-        """Remove a restarted broker from the ISRs of partitions whose records it may have lost.
+        """Remove a restarted broker from the in-sync sets of partitions whose records it may have lost.
 
         Each partition that the broker still leads gets a new leader epoch. `new_directory` means that the broker has a
         new log directory, and so has lost all its records.
@@ -39,8 +39,8 @@ class Leadership:
         broker, lost, damaged = command.broker, set(command.lost), set(command.damaged)
         for topic, index, partition in self._changing(broker):
             if new_directory or (topic.id, index) in lost:
-                # Remove the broker from the ISR, because it has lost the records (rule 7a). A partition's only replica
-                # stays in the ISR, because no other replica could lead.
+                # Remove the broker from the in-sync set, because it has lost the records (rule 7a). A partition's only
+                # replica stays in the set, because no other replica could lead.
                 if len(partition.replicas) > 1:
                     self._shrink(partition, (broker,), floor=0)
             elif (topic.id, index) in damaged:
@@ -59,8 +59,8 @@ class Leadership:
                 self._changed(topic, index)
 
     def fenced(self, broker: int) -> None:
-        """Replace a fenced broker as leader, and remove it from every ISR that stays large enough (rule 4a)."""
-        # Cache the new ISR and leader, because many partitions have the same replicas, ISR and leader.
+        """Replace a fenced broker as leader, and remove it from every in-sync set that stays large enough (rule 4a)."""
+        # Cache the new in-sync set and leader, because many partitions have the same replicas, in-sync set and leader.
         outcomes: dict[object, tuple[tuple[int, ...], int]] = {}
         last_topic, min_insync = None, None
         for topic, _, partition in self._changing(broker):
@@ -85,9 +85,9 @@ class Leadership:
             self._ensure_leader(partition)
 
     def _changing(self, broker: int) -> Iterator[tuple[Topic, int, PartitionState]]:
-        """Yield each partition whose ISR contains `broker`, and list it in the `Change`.
+        """Yield each partition whose in-sync set contains `broker`, and list it in the `Change`.
 
-        The partition's version rises if the caller changes its leader epoch, ISR or reassignment.
+        The partition's version rises if the caller changes its leader epoch, in-sync set or reassignment.
         """
         for topic, index, partition in self._state.partitions():
             if broker in partition.isr:
@@ -97,7 +97,7 @@ class Leadership:
                     partition.version += 1
                 self._change.partitions_changed.append((topic, index))
 
-    # -- ISR changes that a partition leader proposes
+    # -- in-sync set changes that a partition leader proposes
 
     def alter_in_sync(self, leader: int, wanted: c.InSyncChange) -> None:
         """Replace an in-sync set, or raise KafkaError."""
@@ -122,14 +122,14 @@ class Leadership:
                     ErrorCode.INELIGIBLE_REPLICA, f"Broker {joiner} is fenced or damaged, or has restarted."
                 )
         floor = state.in_sync_floor(topic.name, partition)
-        # The ISR must not shrink below its minimum size (rule 4a).
+        # The in-sync set must not shrink below its minimum size (rule 4a).
         if len(members) < floor and not members.issuperset(partition.isr):
             raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
         self._set_members(partition, members)
         self._shrink(partition, state.eligible(partition), floor=floor)
         if partition.condition is not None:
-            # Commits are blocked while `unproven` lists crashed replicas. Clear that list once the ISR is large enough
-            # again (rule 25b).
+            # Commits are blocked while `unproven` lists crashed replicas. Clear that list once the in-sync set is large
+            # enough again (rule 25b).
             if len(state.shown_isr(partition)) >= floor:
                 partition.condition.unproven.clear()
             self._ensure_leader(partition)
@@ -155,7 +155,7 @@ class Leadership:
         if report.finding in (c.Finding.DAMAGED, c.Finding.INCOMPLETE) and not condition.is_damaged(broker):
             condition.repairs[broker] = Stage.DAMAGED
         if report.finding in (c.Finding.RECOVERED, c.Finding.INCOMPLETE, c.Finding.SURVIVED):
-            # A crashed replica may have lost records, so record its log end and remove it from the ISR (rule 25a).
+            # A crashed replica may have lost records, so record its log end and remove it from the in-sync set (rule 25a).
             if registered.fenced and (broker in partition.isr or broker in condition.unproven):
                 condition.unproven[broker] = report.end
                 if report.finding == c.Finding.SURVIVED:
@@ -214,7 +214,7 @@ class Leadership:
         self._changed(topic, named[1])
 
     def elect_unclean(self, named: tuple[UUID, int]) -> None:
-        """Elect a replica from outside the ISR for a leaderless partition, or raise KafkaError. Records may be lost."""
+        """Elect a replica outside the in-sync set of a leaderless partition, or raise KafkaError. Records may be lost."""
         topic, partition = self._find(*named)
         if partition.leader != NO_BROKER:
             raise KafkaError(ErrorCode.ELECTION_NOT_NEEDED)
@@ -244,7 +244,7 @@ class Leadership:
         partition.leader_epoch = LeaderEpoch(partition.leader_epoch + LEADER_EPOCHS_SKIPPED)
 
     def move_leaders(self, brokers: Container[int]) -> None:
-        """Move each leadership of `brokers` to an ISR member on another broker, if there is one (rule 8)."""
+        """Move each leadership of `brokers` to an in-sync member on another broker, if there is one (rule 8)."""
         for topic, index, partition in self._state.partitions():
             if partition.leader in brokers:
                 others = [member for member in self._state.electable(partition) if member not in brokers]
@@ -253,7 +253,7 @@ class Leadership:
                     self._changed(topic, index)
 
     def hand_over(self, successor: c.Successor) -> None:
-        """Make the specified ISR member the leader (rule 8), or raise KafkaError."""
+        """Make the specified in-sync member the leader (rule 8), or raise KafkaError."""
         topic, partition = self._find(successor.topic_id, successor.partition)
         if partition.leader_epoch != successor.leader_epoch:
             raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH)
@@ -314,9 +314,9 @@ class Leadership:
         self._changed(topic, index)
 
     def _finish_reassignment(self, topic: Topic, partition: PartitionState) -> None:
-        """Complete a reassignment if its new replicas are in sync and enough ISR members would remain.
+        """Complete a reassignment if its new replicas are in sync and enough in-sync members would remain.
 
-        If the reassignment removes replicas, at least one remaining ISR member must be unfenced, so that it can lead.
+        If the reassignment removes replicas, at least one remaining in-sync member must be unfenced, so that it can lead.
         """
         move, state = partition.reassignment, self._state
         if move is None or any(replica not in partition.isr for replica in partition.adding):
@@ -359,7 +359,7 @@ class Leadership:
         self._change.partitions_changed.append((topic, index))
 
     def new_partition(self, replicas: Iterable[int]) -> PartitionState:
-        """Return the state of a new partition. Fenced replicas are in its ISR only if they are needed for a majority."""
+        """Return a new partition's state. Fenced replicas are in its in-sync set only if a majority needs them."""
         state = self._state
         members = state.shared(tuple(replicas))
         fenced = [each for each in members if each in state.brokers and each not in state.unfenced]
@@ -377,7 +377,7 @@ class Leadership:
         partition.isr = self._state.shared(tuple(each for each in partition.replicas if each in members))
 
     def _ensure_leader(self, partition: PartitionState) -> bool:
-        """Elect an ISR member (rule 8), unless the current leader is still electable. Return whether the leader changed."""
+        """Elect an in-sync member (rule 8), unless the leader is still electable. Return whether the leader changed."""
         if (condition := partition.condition) is not None:
             condition.prune(partition.isr, partition.replicas)
             while proven := condition.proven(partition.isr, partition.replicas, partition.majority):
@@ -403,7 +403,7 @@ class Leadership:
 def successors_past_demoted(state: StateView, broker: int) -> list[c.Successor]:
     """Return the leadership transfers to make before `broker` is fenced, so that no demoted (slow) broker takes over.
 
-    A partition is included only if its default successor is demoted and another electable ISR member is not.
+    A partition is included only if its default successor is demoted and another electable in-sync member is not.
     """
     demoted = {id for id, each in state.unfenced.items() if each.demoted_for}
     successors = []

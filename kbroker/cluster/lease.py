@@ -2,7 +2,7 @@
 
 A broker with a lease serves the partitions that it leads according to its own copy of the cluster state. A lease grant
 from the controller therefore takes effect only once the broker has applied the last leader change (rule H3). The grant
-does not wait for later entries, such as ISR changes, which a slow disk could delay.
+does not wait for later entries, such as in-sync set changes, which a slow disk could delay.
 
 A grant also carries the index of the last entry that the controller had applied. If the broker takes too long to apply
 that entry (`is_behind`), each grant must wait for that index too. A broker that cannot follow the metadata log

@@ -33,7 +33,7 @@ _BY_LEVEL = {
     BUCKET_GUARDS: VERSION_WITH_BUCKET_GUARDS,
 }
 
-# A partition's leader, leader epoch, version, replicas and ISR. The ISR is None if it contains all replicas.
+# A partition's leader, leader epoch, version, replicas and in-sync set. The set is None if it contains all replicas.
 Row = tuple[int, int, int, tuple[int, ...], tuple[int, ...] | None]
 
 

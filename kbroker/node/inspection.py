@@ -50,8 +50,8 @@ def reports(
     """Return a report for each damaged log.
 
     If the broker `crashed`, also report each replicated partition in which it is an in-sync or unproven replica (rule 25a).
-    A replica is unproven if it left the ISR after a crash. With `after_recovery`, those reports have the log's last epoch,
-    so that the controller can compare the replicas.
+    A replica is unproven if it left the in-sync set after a crash. With `after_recovery`, those reports have the log's
+    last epoch, so that the controller can compare the replicas.
     """
     found = []
     for topic, index, view in services.cluster.state.partitions() if crashed or damaged else ():
@@ -74,7 +74,7 @@ def _ends_well(log: PartitionLog, view: PartitionState, node_id: int) -> bool:
     """Return whether the batches that determine the log's end offset and last epochs are intact.
 
     These values matter because replicas are compared by them. An unexpected offset gap before the last batch counts as
-    damage if the replica is in the ISR, or left the ISR after a crash (`Condition.unproven`). Any other replica is
+    damage if the replica is in the in-sync set, or left the set after a crash (`Condition.unproven`). Any other replica is
     truncated at the gap.
     """
     try:

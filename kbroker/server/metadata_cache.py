@@ -87,7 +87,7 @@ class MetadataCache:
         return kept.partitions
 
     def _build(self, topic: Topic, view: View) -> list[MetadataResponsePartition]:
-        """Build a topic's partition entries, reusing the result for partitions with the same leader, replicas and ISR."""
+        """Build a topic's partition entries. Partitions with the same leader, replicas and in-sync set reuse a result."""
         seen: dict[tuple[object, ...], MetadataResponsePartition] = {}
         made = []
         for index, partition in enumerate(topic.partitions):

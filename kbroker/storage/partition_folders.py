@@ -251,7 +251,7 @@ class PartitionFolders:
     # -- renaming to `-stray` or `-damaged`
 
     def put_aside(self, tp: TopicPartition, why: str) -> None:
-        """Rename a folder of unknown origin to `-stray`, as Kafka does: its data is kept, and not served."""
+        """Rename a partition's folder to `-stray`, as Kafka does, so that its data is kept but not served."""
         self._rename_aside(tp, why)
         self._holders.pop(str(tp).lower(), None)
         self._context.health.forget(tp)

@@ -18,7 +18,7 @@ def next_command(scene):
 
 
 def without_members(ends):
-    """All replicas have left the ISR. Those of `ends` run and have reported; the others are down."""
+    """All replicas have left the in-sync set. Those of `ends` run and have reported; the others are down."""
     scene = Scene((0, 1, 2), configs={"unclean.leader.election.enable": "true"})
     scene.fence(0, 1, 2)
     for id in range(3):

@@ -38,7 +38,7 @@ def stored(broker, folder="t-0"):
 
 
 def until_whole(sim, topic="t"):
-    """Wait until all replicas are in the ISR, and no repair is under way."""
+    """Wait until all replicas are in the in-sync set, and no repair is under way."""
     sim.start()
     sim.run(1)
     for _ in range(60):

@@ -1,4 +1,7 @@
-"""`Leaders`: the handlers of commands that elect leaders, change ISRs and move replicas. The rules are in `Leadership`."""
+"""`Leaders`: the handlers of commands that elect leaders, change in-sync sets and move replicas.
+
+The rules are in `Leadership`.
+"""
 
 from __future__ import annotations
 

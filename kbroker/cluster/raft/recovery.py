@@ -98,7 +98,7 @@ def plan(
         elif node_id not in partition.isr:
             behind.append(TopicPartition(topic.name, index))
         _await_logs(partition, node_id)
-    # Fence the brokers directly, because FenceBroker would remove surviving replicas from their ISRs. No command is
+    # Fence the brokers directly, because FenceBroker would remove surviving replicas from their in-sync sets. No command is
     # needed, because no other broker has this state yet.
     state.parts.brokers.fence_all(NO_PROCESS, epochs_skipped=BROKER_EPOCHS_SKIPPED)
     _skip_ids(state, node_id)
@@ -119,10 +119,10 @@ def _skip_ids(state: ClusterState, node_id: int) -> None:
 
 
 def _await_logs(partition: PartitionState, node_id: int) -> None:
-    """Make a partition leaderless, so that its next leader is chosen by comparing its ISR members' logs (rule 25).
+    """Make a partition leaderless, so that its next leader is chosen by comparing its in-sync members' logs (rule 25).
 
-    If this broker's replica is the only one outside the ISR, it is added to the ISR. That is safe, because the
-    comparison still includes the log of an original ISR member. If the disks of all original members are lost, no
+    If this broker's replica is the only one outside the in-sync set, it is added to the set. That is safe, because the
+    comparison still includes the log of an original member. If the disks of all original members are lost, no
     better copy exists.
     """
     condition = partition.condition or SOUND
@@ -185,7 +185,7 @@ def go_on_alone(disk: Disk, folder: str, node_id: int) -> None:
     if not (_is_just_recovered(stored, state, node_id) or state.brokers.keys() <= {node_id}):
         return
     for _, _, partition in state.partitions():
-        # Shrink the ISR to this broker, because the other replicas will miss everything written from now on.
+        # Shrink the in-sync set to this broker, because the other replicas will miss everything written from now on.
         if node_id in partition.replicas:
             partition.isr, partition.condition = (node_id,), None
     remove_local_log(disk, folder)

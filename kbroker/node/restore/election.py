@@ -20,8 +20,8 @@ async def lead_preferred(
 ) -> None:
     """Elect broker `node_id` as the leader of the partitions for which it is the preferred replica.
 
-    After a restore, the first broker to be unfenced leads all partitions, and removes the fenced followers from the ISRs.
-    The election is retried, because it fails until this broker has rejoined the ISR.
+    After a restore, the first broker to be unfenced leads all partitions, and removes the fenced followers from the
+    in-sync sets. The election is retried, because it fails until this broker has rejoined the in-sync set.
     """
     end = clock.monotonic() + PREFERRED_SECONDS
     while (preferred := _led_by_others(state, node_id)) and clock.monotonic() < end:

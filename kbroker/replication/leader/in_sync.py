@@ -178,9 +178,9 @@ class Position:
     def advance_target(self, target: int, now: float) -> bool:
         """Return whether the follower has nearly caught up.
 
-        `target` is the offset that the follower now needs to join the ISR, and is saved for the next call. The follower
-        has nearly caught up if it has flushed up to the offset that the previous call saved, and that call was at most 3
-        * REVIEW_SECONDS ago.
+        `target` is the offset that the follower now needs to join the in-sync set, and is saved for the next call. The
+        follower has nearly caught up if it has flushed up to the offset that the previous call saved, and that call was
+        at most 3 * REVIEW_SECONDS ago.
         """
         near = self.flushed >= self._near_offset and now - self._near_at <= 3 * REVIEW_SECONDS
         self._near_offset, self._near_at = target, now

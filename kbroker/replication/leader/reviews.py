@@ -34,8 +34,8 @@ logger = logs.get_logger("replication")
 BARRED_SECONDS_MIN = 1.0
 BARRED_SECONDS_MAX = 8.0
 FORGIVEN_SECONDS = 60.0
-# The cost of checking one partition's ISR, as a multiple of a typical item's cost in `cooperative.slices`. A higher value
-# means that fewer partitions are checked before yielding to the event loop.
+# The cost of checking one partition's in-sync set, as a multiple of a typical item's cost in `cooperative.slices`. A
+# higher value means that fewer partitions are checked before yielding to the event loop.
 REVIEW_WEIGHT = 3
 # The most in-sync set changes in one command, because every broker applies a command without yielding. Further changes
 # are sent after the command is decided.

@@ -29,8 +29,8 @@ def handle_describe_refusals(
     """DescribeRefusals: v0.
 
     Reports logs that cannot be opened or are waiting for the bucket, a disk that rejects writes, and followers that lag
-    although they are in the ISR. A partition may have no leader because its running replicas are empty. The first running
-    replica then reports which brokers the partition is waiting for.
+    although they are in the in-sync set. A partition may have no leader because its running replicas are empty. The
+    first running replica then reports which brokers the partition is waiting for.
 
     Also reports the brokers that were demoted from leading partitions because they are slow. For this broker's disk, it
     reports the available space, why usage stays above the limit, and which writers are waiting because the disk is

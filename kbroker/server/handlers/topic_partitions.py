@@ -34,7 +34,7 @@ def handle_describe_topic_partitions(
     Returns the requested topics (all if none is listed), sorted by name and without duplicates. A page has as many
     partitions as the request and `max.request.partition.size.limit` allow, but at least one. The cursor says where the
     next page begins. If the request's cursor has a negative partition or a topic that was not requested, each topic gets
-    INVALID_REQUEST. The eligible leader replicas (KIP-966) are the fenced members of the ISR.
+    INVALID_REQUEST. The eligible leader replicas (KIP-966) are the fenced members of the in-sync set.
     """
     cursor = request.cursor
     if cursor is not None and (cursor.partition_index < 0 or _is_cursor_of_another_topic(request)):

@@ -2,8 +2,8 @@
 
 A disk serves its queue in order, and the page cache accepts records far faster than the disk does. Without a limit, an
 overloaded broker would queue many seconds of records, and every other sync would wait behind them, such as a vote, an
-ISR change or an offset commit. So a broker appends only as much as its disk writes in `BACKLOG_SECONDS`. The rest stays
-unread in the sockets, where TCP slows the senders down.
+in-sync set change or an offset commit. So a broker appends only as much as its disk writes in `BACKLOG_SECONDS`. The
+rest stays unread in the sockets, where TCP slows the senders down.
 
 Logs `add` each batch to the backlog and `remove` it after its flush. A *sender* is a producer, or a leader that this
 broker follows. A sender that finds the admission full asks for a `Ticket`, and its connection is not read from until

@@ -123,7 +123,7 @@ class Repairs:
 
 
 def is_complete(broker: SimBroker) -> bool:
-    """Return whether a broker serves, has its vote, is in the ISR of all its partitions, and repairs none."""
+    """Return whether a broker serves, has its vote, is in the in-sync set of all its partitions, and repairs none."""
     if not broker.serving or broker.node.cluster.status.learning:
         return False
     return all(

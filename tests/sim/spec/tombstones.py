@@ -1,7 +1,7 @@
 """The executable specification of when compaction drops a tombstone. Imports nothing of the broker.
 
 The log has a value, its tombstone and another record, all committed. A transaction's record and its marker behave
-alike. Members 0 and 1 have copied all three; the follower is outside the ISR. Every order of all steps is tried.
+alike. Members 0 and 1 have copied all three; the follower is outside the in-sync set. Every order of all steps is tried.
 """
 
 from __future__ import annotations
