@@ -10,8 +10,8 @@ AssertionError.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from enum import IntEnum
+from collections.abc import Callable, Mapping
+from enum import IntEnum, StrEnum
 from typing import TYPE_CHECKING, TypeVarTuple
 
 if TYPE_CHECKING:
@@ -259,6 +259,10 @@ class DiskFailed(Exception):
 class Expelled(DiskFailed):
     """The broker is no longer a member of the cluster. It must stop writing, and exits as it does after a disk failure."""
 
+    def __init__(self, message: str, start_error: StartError | None = None) -> None:
+        super().__init__(message)
+        self.start_error = start_error  # the error to report instead if startup has not finished
+
 
 class GaveWay(Expelled):
     """The broker has abandoned the empty cluster that it founded, because another cluster expects it as a member.
@@ -267,8 +271,35 @@ class GaveWay(Expelled):
     """
 
 
+class StartOption(StrEnum):
+    """An option of `kbroker start` that has another name in the image, the Makefile or the pytest plugin."""
+
+    DATA_DIR = "--data-dir"
+    PORT = "--port"
+
+
 class StartError(Exception):
-    """The broker cannot start as configured. The message says how to fix the problem."""
+    """The broker cannot start as configured. The message says how to fix the problem.
+
+    If changing `option` fixes the problem, the full text is `message`, the option's name in parentheses, and then the
+    sentences of `details`.
+    """
+
+    def __init__(self, message: str = "", option: StartOption | None = None, details: str = "") -> None:
+        self.message = message
+        self.option = option
+        self.details = details
+        super().__init__(self._text(option))
+
+    def text_with(self, names: Mapping[StartOption, str]) -> str:
+        """Return the full text for a program that has its own `names` for the options."""
+        if self.option is None or self.option not in names:
+            return str(self)
+        return self._text(names[self.option])
+
+    def _text(self, option_name: str | None) -> str:
+        text = self.message if option_name is None else f"{self.message} ({option_name})"
+        return f"{text}. {self.details}" if self.details else text
 
 
 # A completion callback, which receives NONE on success, or else the error code.

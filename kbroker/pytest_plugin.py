@@ -203,6 +203,7 @@ def _start_empty_broker(config: pytest.Config, options: Any) -> Any:
         external = ExternalBroker(bootstrap, alter_existing=may_alter, sasl_servers=sasl_servers).start()
         setattr(config, _EXTERNAL_ATTRIBUTE, external)
         return external
+    from kbroker.errors import StartOption
     from kbroker.testing import Broker, StartError
 
     port = _port(config, options)
@@ -212,7 +213,7 @@ def _start_empty_broker(config: pytest.Config, options: Any) -> Any:
     except StartError as error:
         if not port:
             raise
-        why = str(error).replace("(--port)", "(--kbroker-port=0 picks a free port)")
+        why = error.text_with({StartOption.PORT: "--kbroker-port=0 picks a free port"})
         raise pytest.UsageError(f"kbroker_port={port}: {why}") from None
 
 

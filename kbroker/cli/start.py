@@ -133,12 +133,13 @@ def start(
 @contextmanager
 def failures_reported(*, data_dir_option: str = "--data-dir") -> Iterator[None]:
     """Print the error and exit with status 1 if the broker cannot start or its disk fails."""
-    from kbroker.errors import DiskFailed, StartError
+    from kbroker.errors import DiskFailed, StartError, StartOption
 
     try:
         yield
     except StartError as error:
-        stop_with(str(error).replace("(--data-dir)", f"({data_dir_option})"))
+        port_option = os.environ.get("KBROKER_PORT_OPTION", "--port")  # set by `make run`
+        stop_with(error.text_with({StartOption.DATA_DIR: data_dir_option, StartOption.PORT: port_option}))
     except DiskFailed as error:
         click.echo(f"kbroker ended: {error}", err=True)
         raise SystemExit(1) from None
@@ -350,7 +351,6 @@ def stop_with(sentence: str) -> NoReturn:
     from kbroker.cli.error_layout import for_stderr
     from kbroker.cli.output import printable
 
-    sentence = sentence.replace("(--port)", f"({os.environ.get('KBROKER_PORT_OPTION', '--port')})")
     lines = f"kbroker cannot start: {sentence}".split("\n")
     click.echo(for_stderr("\n".join(map(printable, lines))), err=True)
     raise SystemExit(1)

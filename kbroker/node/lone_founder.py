@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.cluster.lineage import RECOVERY, History, Lineage, is_drill
+from kbroker.errors import StartError, StartOption
 from kbroker.model import same_cluster_id
 from kbroker.storage.directory import LogDirectory
 
@@ -66,20 +67,21 @@ def judge(own: Founder, history: History, applied_index: int | None) -> Verdict:
     return Verdict.STAYS if is_source else Verdict.STOPS
 
 
-def why_stopped(own: Founder, folder: str, *, node_id: int, caller: int, cluster_id: str) -> str:
-    """Return the error message for a broker that has stored data in its own cluster, but is claimed by another one."""
+def stop_error(own: Founder, folder: str, *, node_id: int, caller: int, cluster_id: str) -> StartError:
+    """Return the error for a broker that has stored data in its own cluster, but is claimed by another one."""
     calls = f"broker {caller} of cluster {cluster_id} expects its broker {node_id} at this address"
     keep = f"If this broker has the data to keep, do not delete anything. Stop broker {caller}, and restart this broker"
     if same_cluster_id(cluster_id, own.cluster_id):
-        return (
+        return StartError(
             f"{folder} contains a log that this broker created on its own, but {calls}. {keep}. Otherwise, "
             "if clients have written to this broker in the meantime, start it on an empty data directory. "
             "If no client has, remove that folder so that this broker joins the others"
         )
-    return (
+    return StartError(
         f"this broker created cluster {own.cluster_id} on its own and has stored data in it, but {calls}. "
         f"{keep}. Otherwise start it on an empty data directory so that it joins that cluster. To read the "
-        "stored data, start a broker with this directory on another port (--port)"
+        "stored data, start a broker with this directory on another port",
+        StartOption.PORT,
     )
 
 

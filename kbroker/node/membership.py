@@ -411,7 +411,7 @@ class Membership:
         """Abort startup or stop the broker, because with a closed Raft log it would serve stale metadata forever."""
         self._asking.refuse(error)
         if self._ready:
-            self._expel(error if isinstance(error, GaveWay) else Expelled(str(error)))
+            self._expel(error if isinstance(error, GaveWay) else Expelled(str(error), error))
 
     def _stop_serving(self, error: StartError | GaveWay) -> None:
         """Abort startup or stop the broker, without sending any further response to a client."""

@@ -15,7 +15,7 @@ from kbroker.cluster.commands import Command
 from kbroker.cluster.log import ReplicatedLog
 from kbroker.config import Settings
 from kbroker.cooperative import Scheduler
-from kbroker.errors import DiskFailed, Expelled, GaveWay, StartError
+from kbroker.errors import DiskFailed, Expelled, GaveWay
 from kbroker.groups.coordinator import GroupCoordinator
 from kbroker.model import Endpoint
 from kbroker.net.buffers import OWN_LIMIT_MIN, Budget, Buffers
@@ -243,8 +243,9 @@ class Node:
                 on_error.pop_all()
         except BaseException as error:
             if startup.is_of_disk(error):
-                why = self.failure or startup.disk_refusal(error, self.settings.log_dir)
-                raise StartError(str(why)) from error
+                if self.failure is not None:
+                    raise startup.start_error_of(self.failure) from error
+                raise startup.disk_refusal(error, self.settings.log_dir) from error
             raise
         self._serve(self._parts)
 
@@ -270,7 +271,7 @@ class Node:
         await self._wait_for_coordinators()
         await self.membership.end_transactions(services)
         if self.failure is not None:
-            raise self.failure if isinstance(self.failure, GaveWay) else StartError(str(self.failure))
+            raise self.failure if isinstance(self.failure, GaveWay) else startup.start_error_of(self.failure)
         self._listeners.open_to_clients()
 
     def _serve(self, parts: _Parts) -> None:

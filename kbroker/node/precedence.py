@@ -61,10 +61,10 @@ class Precedence:
             if verdict is Verdict.GIVES_WAY:
                 self._give_way(own, cluster_id)
             elif verdict is Verdict.STOPS:
-                why = lone_founder.why_stopped(
+                error = lone_founder.stop_error(
                     own, self._folder, node_id=self._links.node_id, caller=caller, cluster_id=cluster_id
                 )
-                self._stop(StartError(why))
+                self._stop(error)
         return isinstance(self._end, GaveWay)
 
     def _as_lone_founder(self) -> Founder | None:
@@ -78,7 +78,7 @@ class Precedence:
         try:
             lone_founder.give_way(self._directory, self._folder)
         except OSError as error:
-            self._stop(StartError(startup.disk_refusal(error, self._directory.path)))
+            self._stop(startup.disk_refusal(error, self._directory.path))
             return
         logger.warning(
             "empty cluster given up: another one knows this broker", was=own.cluster_id, cluster=cluster_id

@@ -17,7 +17,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.cluster.unclean import is_before_gap
 from kbroker.config import Settings
 from kbroker.cooperative import ITEM_BYTES, Work
-from kbroker.errors import ErrorCode, KafkaError, StartError
+from kbroker.errors import DiskFailed, ErrorCode, Expelled, KafkaError, StartError, StartOption
 from kbroker.model import NO_BROKER, NO_EPOCH, Endpoint, TopicPartition
 from kbroker.node import waiting
 from kbroker.observe import logs
@@ -121,18 +121,26 @@ def is_of_disk(error: BaseException) -> bool:
     )
 
 
-def disk_refusal(error: BaseException, log_dir: str) -> str:
-    """Return the error message that explains why the log directory cannot be used, and what to do."""
+def disk_refusal(error: BaseException, log_dir: str) -> StartError:
+    """Return the error that explains why the log directory cannot be used, and what to do."""
     why = error.message if isinstance(error, KafkaError) else getattr(error, "strerror", None)
     cause = error.__cause__ if isinstance(error, KafkaError) else error
     of_volume = isinstance(cause, OSError) and (
         passes(cause) or cause.errno in OF_DAMAGE or isinstance(cause, FolderSyncFailed)
     )
     cure = cure_of(cause) if of_volume else "create it and make it writable for this user"
-    return (
+    return StartError(
         f"the data directory {log_dir} cannot be used ({why or error}). To fix this, {cure}, or use another "
-        "data directory (--data-dir)"
+        "data directory",
+        StartOption.DATA_DIR,
     )
+
+
+def start_error_of(failure: DiskFailed) -> StartError:
+    """Return the error to report for a `failure` that occurred before startup finished."""
+    if isinstance(failure, Expelled) and failure.start_error is not None:
+        return failure.start_error
+    return StartError(str(failure))
 
 
 async def checkpointed(directory: LogDirectory, logs: list[PartitionLog]) -> bool:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
 from kbroker.cooperative import JobGroup, Queue
-from kbroker.errors import StartError
+from kbroker.errors import StartError, StartOption
 from kbroker.model import Endpoint, host_port
 from kbroker.net.listening import CAN_LISTEN_LATER, LISTEN_BACKLOG
 from kbroker.net.taken_ports import LIST_ADDRESSES, LIST_PORTS
@@ -193,27 +193,31 @@ def _as_start_error(endpoint: Endpoint) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise StartError(_sentence_of(endpoint, error)) from None
+        raise _start_error(endpoint, error) from None
 
 
-def _sentence_of(endpoint: Endpoint, error: OSError) -> str:
+def _start_error(endpoint: Endpoint, error: OSError) -> StartError:
     where = f"{endpoint.listener}://{host_port(endpoint.host, endpoint.port)}"
     if isinstance(error, socket.gaierror):
-        return (
+        return StartError(
             f"listeners: the host {endpoint.host} cannot be resolved ({error.strerror}). Use a host name "
             "that resolves on this machine"
         )
     if error.errno == errno.EADDRINUSE:
-        return (
+        return StartError(
             f"port {endpoint.port} of {where} is already in use. Stop the other process, or choose another "
-            "port (--port). A broker that is stopping keeps its port and its data directory for several "
-            f"seconds. To find the process, run `{LIST_PORTS}`"
+            "port",
+            StartOption.PORT,
+            "A broker that is stopping keeps its port and its data directory for several seconds. "
+            f"To find the process, run `{LIST_PORTS}`",
         )
     if error.errno == errno.EADDRNOTAVAIL:
-        return (
+        return StartError(
             f"listener {where} uses an address that this machine does not have. Use localhost, or an "
             f"address listed by `{LIST_ADDRESSES}`"
         )
     if error.errno == errno.EACCES:
-        return f"listener {where} needs a port above 1023, or permission to bind to privileged ports"
-    return f"listener {where} cannot be opened: {error.strerror}"
+        return StartError(
+            f"listener {where} needs a port above 1023, or permission to bind to privileged ports"
+        )
+    return StartError(f"listener {where} cannot be opened: {error.strerror}")

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 from uuid import UUID
 
-from kbroker.errors import StartError
+from kbroker.errors import StartError, StartOption
 from kbroker.model import new_uuid, same_cluster_id, uuid_of, uuid_text
 from kbroker.seams import Disk, Random
 from kbroker.storage.files.text_files import read_properties, replace_file, write_properties
@@ -83,14 +83,15 @@ def claim(
     if found_node != str(node_id) and not _is_unused(disk, path, values):
         raise StartError(
             f"{path} belongs to node {found_node}, but this is node {node_id}. Set node.id={found_node}, or "
-            "use another data directory (--data-dir)"
+            "use another data directory",
+            StartOption.DATA_DIR,
         )
     found_cluster = values.get("cluster.id")
     if found_cluster and cluster_id and not same_cluster_id(found_cluster, cluster_id):
         raise StartError(
             f"{path} belongs to cluster {found_cluster}, not {cluster_id}. Set "
-            f"kbroker.cluster.id={found_cluster} (CLUSTER_ID in the image), or use another data directory "
-            "(--data-dir)"
+            f"kbroker.cluster.id={found_cluster} (CLUSTER_ID in the image), or use another data directory",
+            StartOption.DATA_DIR,
         )
     try:
         directory_id = uuid_of(values["directory.id"])

@@ -12,7 +12,7 @@ from json import JSONDecoder, JSONEncoder
 from traceback import format_exception
 from typing import Any
 
-from kbroker.errors import DiskFailed, ErrorCode, KafkaError, StartError
+from kbroker.errors import DiskFailed, ErrorCode, KafkaError, StartError, StartOption
 from kbroker.protocol.record import Record
 
 # The timeout of each call to a broker, so that a test fails instead of hanging.
@@ -123,6 +123,8 @@ def pack_error(error: BaseException) -> list[Any]:
     """Pack an error as a JSON value."""
     if isinstance(error, KafkaError):
         return ["KafkaError", int(error.code), error.message]
+    if isinstance(error, StartError) and error.option is not None:
+        return ["StartError", error.message, error.option.value, error.details]
     for name, kind in _KINDS.items():
         if isinstance(error, kind):
             return [name, *(map(str, error.args) if type(error) is kind else [str(error)])]
@@ -137,6 +139,8 @@ def unpack_error(told: list[Any]) -> Exception:
     kind, *arguments = told
     if kind == "KafkaError":
         return KafkaError(ErrorCode(arguments[0]), arguments[1])
+    if kind == "StartError" and len(arguments) > 1:
+        return StartError(arguments[0], StartOption(arguments[1]), arguments[2])
     if kind == "OSError":
         return OSError(*arguments)
     if kind:

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from kbroker import __version__, is_compiled
 from kbroker.cli import main, process
 from kbroker.cli import start as start_module
-from kbroker.errors import StartError
+from kbroker.errors import StartError, StartOption
 from kbroker.observe import logs
 
 
@@ -247,3 +247,23 @@ def test_a_node_that_cannot_start_ends_it_with_its_sentence(started, monkeypatch
         result.exit_code,
         result.stderr,
     )
+
+
+@pytest.mark.parametrize(
+    ("error", "printed"),
+    [
+        (StartError("Use another directory", StartOption.DATA_DIR), "Use another directory (KAFKA_LOG_DIRS)"),
+        (
+            StartError("Use another port", StartOption.PORT, "Or wait"),
+            "Use another port (PORT=9093). Or wait",
+        ),
+        (StartError("/a (--data-dir) (--port) is damaged"), "/a (--data-dir) (--port) is damaged"),
+    ],
+)
+def test_a_start_error_names_its_option_as_the_calling_program_does(error, printed, monkeypatch, capsys):
+    monkeypatch.setenv("KBROKER_PORT_OPTION", "PORT=9093")
+
+    with pytest.raises(SystemExit), start_module.failures_reported(data_dir_option="KAFKA_LOG_DIRS"):
+        raise error
+
+    assert f"kbroker cannot start: {printed}\n" == capsys.readouterr().err

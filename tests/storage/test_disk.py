@@ -487,7 +487,7 @@ def test_a_volume_that_cannot_sync_a_folder_says_so(tmp_path: Path, monkeypatch)
         "the data directory /data cannot be used (its file system cannot sync a folder). "
         "To fix this, keep the data on a local "
         "file system, or in a named Docker volume, or use another data directory (--data-dir)"
-    ) == disk_refusal(caught.value, "/data")
+    ) == str(disk_refusal(caught.value, "/data"))
 
 
 def test_a_file_system_is_not_synced_whole_while_more_bytes_wait_than_the_caller_allows(

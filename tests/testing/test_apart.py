@@ -26,7 +26,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbroker.errors import DiskFailed, StartError
+from kbroker.errors import DiskFailed, StartError, StartOption
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Broker, ErrorCode, KafkaError, Record, process
 from kbroker.testing.external import Wire
@@ -496,6 +496,7 @@ def test_any_record_survives_the_trip_between_the_processes(records):
         KafkaError(ErrorCode.TOPIC_ALREADY_EXISTS, "t"),
         KafkaError(ErrorCode.INVALID_REQUEST),
         StartError("the port is taken"),
+        StartError("Use another port", StartOption.PORT, "Or wait"),
         DiskFailed("no space"),
         KeyError("there is no topic 't'"),
         TimeoutError("30 s"),

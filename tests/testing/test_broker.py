@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbroker.errors import DiskFailed
+from kbroker.errors import DiskFailed, StartOption
 from kbroker.net.threads import _Pool
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
@@ -250,6 +250,18 @@ def test_options_have_kafkas_names_with_dots_or_underscores():
 def test_its_address_is_one_that_clients_take(listeners, host):
     with Broker(listeners=listeners, advertised_listeners="PLAINTEXT://localhost:0") as broker:
         assert host == broker.bootstrap_servers.rpartition(":")[0]
+
+
+def test_a_start_error_keeps_its_option_between_the_processes(broker):
+    names = {StartOption.PORT: "PORT", StartOption.DATA_DIR: "DIR"}
+
+    with pytest.raises(StartError, match=r"another port \(--port\)\. A broker that is stopping") as port:
+        Broker(listeners=f"PLAINTEXT://{broker.bootstrap_servers}").start()
+    with pytest.raises(StartError, match=r"data directory \(--data-dir\)\. A broker that") as directory:
+        Broker(data_dir=broker.data_dir).start()
+
+    assert "another port (PORT). A broker that is stopping" in port.value.text_with(names)
+    assert "data directory (DIR). A broker that is stopping" in directory.value.text_with(names)
 
 
 def test_a_start_that_fails_raises_in_the_caller_and_leaves_nothing(broker, left_open):

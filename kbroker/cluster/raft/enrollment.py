@@ -21,7 +21,7 @@ from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.machine import first_snapshot
 from kbroker.cluster.raft.messages import Hello, Standing
 from kbroker.cluster.state import ClusterState
-from kbroker.errors import StartError
+from kbroker.errors import StartError, StartOption
 from kbroker.model import NO_BROKER, new_uuid, same_cluster_id, uuid_text
 from kbroker.observe import logs
 from kbroker.seams import Random
@@ -83,7 +83,8 @@ class Enrollment:
         if self._cluster_id is not None and not same_cluster_id(self._cluster_id, origin.cluster_id):
             raise StartError(
                 f"{self._folder} belongs to cluster {origin.cluster_id}, not {self._cluster_id}. Use another "
-                "data directory (--data-dir)"
+                "data directory",
+                StartOption.DATA_DIR,
             )
 
     @property
