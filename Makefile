@@ -68,13 +68,13 @@ KBROKER := $(BIN)/kbroker
 PYTEST := $(BIN)/python -m pytest
 endif
 # The tests that depend most on the system.
-MACOS_TESTS := tests/macos tests/readme tests/net tests/peers/test_links.py tests/server/test_listeners.py tests/cli/test_ends.py tests/cli/test_predecessor.py \
+MACOS_TESTS := tests/macos tests/readme tests/net tests/peers/test_links.py tests/server/test_listeners.py tests/cli/test_ends.py tests/cli/serving/test_predecessor.py \
 	$(patsubst %,tests/testing/test_%.py,broker apart cluster) $(patsubst %,tests/storage/test_%.py,disk write_back)
 # The unit tests that use the compiled modules most. CI runs them on both builds.
 HOT_PATH_TESTS := tests/net tests/replication tests/coordination tests/transactions \
 	$(patsubst %,tests/protocol/test_%.py,record_fields validation) $(patsubst %,tests/server/test_%.py,large_requests decompression_queue fetch_decoder) \
 	$(patsubst %,tests/testing/faults/test_%.py,requests events) $(patsubst %,tests/node/test_%.py,slow_logs cold_reads) \
-	tests/cli/records $(patsubst %,tests/client/test_%.py,producer decoding) tests/cli/test_produce_and_consume.py
+	tests/cli/records tests/client/producing/test_producer.py tests/client/test_decoding.py tests/cli/test_produce_and_consume.py
 COMPAT_TESTS ?= tests/compat
 SIM_TESTS ?= tests/sim
 UNIT_TESTS ?= tests $(addprefix --ignore=tests/,sim compat faults image kubernetes browser readme)

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import NamedTuple, NewType
 from uuid import UUID
 
-from kbroker import base64url
 from kbroker.seams import Random
+from kbroker.text import base64url
 
 BrokerId = NewType("BrokerId", int)
 Offset = NewType("Offset", int)  # a record's position in its partition (end offsets are exclusive)

@@ -113,7 +113,7 @@ def _applied_paths(config: pytest.Config, options: Any) -> list[str]:
         folder = config.inipath.parent if config.inipath else config.rootpath
     else:
         return []
-    from kbroker.path_lists import paths_in
+    from kbroker.text.path_lists import paths_in
 
     values = named if isinstance(named, list) else [named]  # pyproject.toml may have a list
     return [path for value in values for path in paths_in(value, str(folder))]

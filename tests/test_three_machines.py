@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.cli.client_settings import load_properties
+from kbroker.cli.connecting.client_settings import load_properties
 from tests.support import clients
 from tests.support.peers import ROOT, free_port, free_range, line_within
 from tests.support.shown_commands import blocks

@@ -21,7 +21,7 @@ import click
 
 from kbroker.cli import main
 from kbroker.cli.common import Session, remote
-from kbroker.cli.output import JSON, PIPE, TERMINAL, Table
+from kbroker.cli.terminal.output import JSON, PIPE, TERMINAL, Table
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/commands.md"
 EXAMPLES = "\b\nExamples:\n"

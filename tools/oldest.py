@@ -25,16 +25,16 @@ ITS_STARLETTE = "0.46.2"
 
 # Each dependency with a lower bound, and the tests that use it.
 TESTS = {
-    "click": "cli/test_main.py cli/test_completion.py cli/test_kafka_hints.py cli/test_topic.py",
+    "click": "cli/test_main.py cli/test_completion.py cli/advice/test_kafka_hints.py cli/topic/test_commands.py",
     "cramjam": "protocol/test_compression.py",
     "crc32c": "protocol/test_markers.py",
-    "cryptography": "cli/test_certs.py security/test_java_stores.py",
+    "cryptography": "cli/setup/test_certs.py security/test_java_stores.py",
     "googleapis-common-protos": "schemas/test_protobuf.py",
     "grpcio-tools": "schemas/test_protobuf.py",
     "h11": "admin/test_port.py client/test_registry_client.py",
     "httptools": "registry/test_http.py",
     "jinja2": "console/test_display.py",
-    "jmespath": "client/test_record_filters.py",
+    "jmespath": "client/search/test_record_filters.py",
     "joserfc": "security/sasl/test_tokens.py",
     "jsonschema": "schemas/test_json_schema.py schemas/test_protobuf_data.py schemas/test_numbers.py"
     " schemas/test_json_patterns.py",
@@ -48,7 +48,7 @@ TESTS = {
     "pyyaml": "provisioning/test_file.py",
     "referencing": "schemas/test_json_schema.py",
     "regress": "schemas/test_json_patterns.py",
-    "rich": "cli/test_output.py cli/test_table_layout.py",
+    "rich": "cli/terminal/test_output.py cli/terminal/test_table_layout.py",
     "starlette": "console/test_access.py console/test_pages.py",
     "uvicorn": "console/test_access.py registry/test_http.py",
     "xxhash": "protocol/test_lz4_blocks.py",

@@ -57,7 +57,7 @@ from kbroker.cluster.commands import EndBorrowing
 from kbroker.cooperative import Job, Steps, as_long_as, fan_out, in_thread
 from kbroker.observe import logs
 from kbroker.seams import Buffer
-from kbroker.sizes import counted, size_text
+from kbroker.text.sizes import counted, size_text
 
 logger = logs.get_logger("backup")
 

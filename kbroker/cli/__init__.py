@@ -29,14 +29,14 @@ class Verb(NamedTuple):
 
 VERBS = {
     "start": Verb("kbroker.cli.start", "start", "Start a broker and serve until SIGTERM or Ctrl-C."),
-    "dev": Verb("kbroker.cli.dev", "dev", "Start a cluster on this machine and serve until Ctrl-C."),
-    "topic": Verb("kbroker.cli.topic", "topic", "Create, list, describe, delete and alter topics."),
+    "dev": Verb("kbroker.cli.dev.command", "dev", "Start a cluster on this machine and serve until Ctrl-C."),
+    "topic": Verb("kbroker.cli.topic.commands", "topic", "Create, list, describe, delete and alter topics."),
     "produce": Verb(
         "kbroker.cli.produce", "produce", "Produce records to a topic, from stdin or from files."
     ),
     "consume": Verb("kbroker.cli.consume", "consume", "Consume records from topics and print them."),
     "group": Verb(
-        "kbroker.cli.group",
+        "kbroker.cli.group.commands",
         "group",
         "List and describe consumer groups, reset their offsets, and delete them.",
     ),
@@ -119,7 +119,7 @@ VERBS = {
         "Print the Tab completion script for a shell.",
     ),
     "backup": Verb(
-        "kbroker.cli.backup",
+        "kbroker.cli.backup.commands",
         "backup",
         "Create, list and verify backups in object storage, and restore a topic.",
     ),
@@ -184,8 +184,8 @@ class LazyVerbs(click.Group):
         try:
             return super().invoke(ctx)
         except click.ClickException as error:
-            from kbroker.cli.error_layout import with_layout
-            from kbroker.cli.kafka_hints import with_hint
+            from kbroker.cli.advice.kafka_hints import with_hint
+            from kbroker.cli.terminal.error_layout import with_layout
 
             raise with_layout(with_hint(error) if isinstance(error, click.UsageError) else error) from None
 
@@ -195,7 +195,7 @@ class LazyVerbs(click.Group):
         """Resolve the subcommand. Suggest a fix for an unknown name, because click only suggests imported commands."""
         word = args[0]
         if word not in VERBS and not word.startswith("-") and not ctx.resilient_parsing:
-            from kbroker.cli.kafka_hints import hint_for_verb
+            from kbroker.cli.advice.kafka_hints import hint_for_verb
 
             raise click.UsageError(f"No such command {word!r}. {hint_for_verb(word, list(VERBS))}", ctx)
         return super().resolve_command(ctx, args)

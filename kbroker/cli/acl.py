@@ -11,8 +11,8 @@ import click
 
 from kbroker.cli.arguments import complete_groups, complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
-from kbroker.cli.help_layout import Group
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import (
     Column,
     Table,
     did_you_mean,
@@ -55,7 +55,7 @@ def _principal(ctx: click.Context, param: click.Parameter, name: str | None) -> 
     if name is None:
         return None
     refuse_dashes(ctx, param, name)
-    from kbroker.client.acls import principal_of
+    from kbroker.client.admin.acls import principal_of
 
     name = principal_of(name).removeprefix("User:")
     if not name or name != name.strip() or not name.isprintable():
@@ -181,8 +181,8 @@ def _add_command(permission: Permission, help: str) -> None:
         resources: list[Named],
         hosts: tuple[str, ...],
     ) -> None:
-        from kbroker.client import acls
-        from kbroker.client.unknown_names import unknown_in_acls
+        from kbroker.client.admin import acls
+        from kbroker.client.preview.unknown_names import unknown_in_acls
 
         addresses = [_host(host) for host in hosts or (WILDCARD,)]
         new = sorted(
@@ -300,7 +300,7 @@ async def list_(session: Session, user: str | None, resources: list[Named]) -> N
       kbroker acl list
       kbroker acl list ann --topic orders
     """
-    from kbroker.client import acls
+    from kbroker.client.admin import acls
 
     async with session.cluster() as cluster:
         found = await acls.applying_to(cluster, user, resources)
@@ -341,7 +341,7 @@ async def remove(
       kbroker acl remove ann produce --topic orders
       kbroker acl remove bob --deny
     """
-    from kbroker.client import acls
+    from kbroker.client.admin import acls
 
     permission = Permission.DENY if deny else Permission.ALLOW
     patterns: Sequence[tuple[int, str | None, int]] = resources or [(ANY, None, ANY)]

@@ -14,16 +14,16 @@ import click
 
 from kbroker.cli import GivenPath
 from kbroker.cli.common import CANNOT_ASK, Failure, Session, interruptible, remote, yes_option
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import Column, Format, Row, Table, print_json, printable, prints
-from kbroker.cli.questions import Action, Question, action_for
-from kbroker.cli.registry_option import (
+from kbroker.cli.connecting.registry_option import (
     is_named_for_cluster,
     registry_of,
     registry_option,
     required_registry,
     target_of,
 )
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import Column, Format, Row, Table, print_json, printable, prints
+from kbroker.cli.terminal.questions import Action, Question, action_for
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
 from kbroker.config.units import amount_text
@@ -36,7 +36,7 @@ from kbroker.provisioning.provisioner import Outdated, Provisioner
 from kbroker.provisioning.reading import SectionRefused
 from kbroker.provisioning.registry_check import Origin
 from kbroker.provisioning.work_tree import ALLOW_OUTSIDE_SCHEMAS
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster

@@ -9,9 +9,9 @@ import click
 from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.store import Bucket, BucketError
 from kbroker.cli.common import Failure
-from kbroker.cli.output import printable
+from kbroker.cli.terminal.output import printable
 from kbroker.config.bucket_url import parse_bucket_url
-from kbroker.times import parse_time
+from kbroker.text.times import parse_time
 
 
 def bucket_at(url: str) -> Bucket:

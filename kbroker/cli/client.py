@@ -9,8 +9,8 @@ from dataclasses import replace
 import click
 
 from kbroker.cli.common import Failure, Session, remote
-from kbroker.cli.help_layout import Group
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import (
     JSON,
     NUMBER,
     PIPE,
@@ -25,7 +25,7 @@ from kbroker.cli.output import (
     printable,
     prints,
 )
-from kbroker.quota_options import quota_arguments
+from kbroker.text.quota_options import quota_arguments
 
 # Brokers omit the idle connections of the requesting client from the list. This subcommand has its own client id so
 # that the connections of other kbroker subcommands are still listed.
@@ -141,8 +141,8 @@ async def list_(
       kbroker client list --topic orders
       kbroker client list --client-id importer --interval 10
     """
-    from kbroker.client.connected import list_clients
-    from kbroker.client.quota_proposals import uses_in_words
+    from kbroker.client.monitoring.connected_clients import list_clients
+    from kbroker.client.monitoring.quota_proposals import uses_in_words
 
     session.reach = replace(session.reach, client_id=CLIENT_ID)
     async with session.cluster() as cluster:
@@ -187,8 +187,8 @@ def _fitted_table(rows: Sequence[Row]) -> Table:
 
 def _print_quota(row: Row) -> None:
     """Print a client's current quota, followed by the proposed quota command and any warning about that command."""
-    from kbroker.cli.table_layout import fold
-    from kbroker.client.connected import limits_in_words
+    from kbroker.cli.terminal.table_layout import fold
+    from kbroker.client.monitoring.connected_clients import limits_in_words
 
     if row["limits"]:
         click.echo(printable(f"the first client's quota on each broker: {limits_in_words(row['limits'])}"))

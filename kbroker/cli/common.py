@@ -26,12 +26,12 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.help_layout import ConnectionOption
-from kbroker.cli.output import Row, Table, on_terminal, print_json, printable, printable_lines, show
-from kbroker.cli.questions import Action, Question, action_for
+from kbroker.cli.terminal.help_layout import ConnectionOption
+from kbroker.cli.terminal.output import Row, Table, on_terminal, print_json, printable, printable_lines, show
+from kbroker.cli.terminal.questions import Action, Question, action_for
 
 if TYPE_CHECKING:
-    from kbroker.cli.client_settings import AskPassword
+    from kbroker.cli.connecting.client_settings import AskPassword
     from kbroker.client.cluster import Cluster
     from kbroker.client.settings import ClientSettings
 
@@ -151,7 +151,7 @@ class Session:
 
 def name_silent_brokers(cluster: Cluster) -> None:
     """Report on stderr each broker that is missing from the result, with the reason."""
-    from kbroker.cli.fixes import say
+    from kbroker.cli.advice.fixes import say
 
     for node, error in sorted(cluster.silent.items()):
         click.echo(printable(f"broker {node} is skipped: {say(error)}"), err=True)
@@ -167,7 +167,7 @@ def _file_option(flag: str, help: str) -> Callable[[Any], Any]:
 
 def complete_profiles(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Return the profile names that start with `incomplete`."""
-    from kbroker.cli.profiles import Profiles
+    from kbroker.cli.connecting.profiles import Profiles
     from kbroker.client.errors import ClientError
 
     with suppress(ClientError):
@@ -280,7 +280,7 @@ def local(command: Callable[..., None]) -> Callable[..., None]:
 
     @functools.wraps(command)
     def guarded(**given: Any) -> None:
-        from kbroker.cli.fixes import say
+        from kbroker.cli.advice.fixes import say
         from kbroker.client.errors import ClientError
 
         check_text(list(given.values()))
@@ -474,7 +474,7 @@ def run(
     """Run the subcommand `verb` with a new `Session`, and convert its errors to messages and exit codes."""
     import asyncio
 
-    from kbroker.cli.proposals import note_invocation
+    from kbroker.cli.advice.proposals import note_invocation
     from kbroker.client.errors import ClientError
     from kbroker.errors import KafkaError
 
@@ -502,8 +502,8 @@ def _explained(error: Exception, connection: dict[str, Any], reach: ClientSettin
 
     If the connection failed for lack of TLS or SASL settings and a profile has them, the fix is to use that profile.
     """
-    from kbroker.cli.client_settings import has_backslash_in_password, secured_profile_for
-    from kbroker.cli.fixes import LACKS_SETTINGS, say
+    from kbroker.cli.advice.fixes import LACKS_SETTINGS, say
+    from kbroker.cli.connecting.client_settings import has_backslash_in_password, secured_profile_for
     from kbroker.client.errors import Cause
 
     profile, cause = _profile_of(connection), getattr(error, "cause", None)
@@ -527,7 +527,7 @@ def _explained(error: Exception, connection: dict[str, Any], reach: ClientSettin
 
 def _profile_of(connection: dict[str, Any]) -> str:
     """Return the name of the profile that the connection options select, or an empty string if there is none."""
-    from kbroker.cli.profiles import choose
+    from kbroker.cli.connecting.profiles import choose
     from kbroker.client.errors import ClientError
 
     with suppress(ClientError):
@@ -598,8 +598,8 @@ def reach_of(connection: dict[str, Any], *, ask: AskPassword | None = None) -> C
 
     `ask` prompts for a missing password, but only if stderr is a terminal.
     """
-    from kbroker.cli.client_settings import load_properties, reach, reach_by_profile
-    from kbroker.cli.profiles import choose
+    from kbroker.cli.connecting.client_settings import load_properties, reach, reach_by_profile
+    from kbroker.cli.connecting.profiles import choose
 
     given, ask = dict(connection), ask if sys.stderr.isatty() else None
     if "profile" in given:  # `recover` and the clones of Kafka's tools do not support profiles

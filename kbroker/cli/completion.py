@@ -84,7 +84,7 @@ def groups_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
 
 def subjects_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
     """Return the subjects that start with `incomplete`, or an empty list if the registry does not respond quickly."""
-    from kbroker.cli.registry_option import required_registry
+    from kbroker.cli.connecting.registry_option import required_registry
 
     async def ask(reach: ClientSettings) -> list[str]:
         with closing(required_registry(reach, params.get("schema_registry"))) as registry:
@@ -125,6 +125,6 @@ async def _topics(cluster: Cluster) -> list[str]:
 
 
 async def _groups(cluster: Cluster) -> list[str]:
-    from kbroker.client.groups import list_groups
+    from kbroker.client.admin.groups import list_groups
 
     return [group.group_id for group in await list_groups(cluster)]

@@ -10,8 +10,8 @@ import click
 
 from kbroker.cli.arguments import complete_groups, complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
-from kbroker.cli.help_layout import Group
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import (
     PIPE,
     PROSE,
     TERMINAL,
@@ -25,7 +25,7 @@ from kbroker.cli.output import (
     printable_lines,
     prints,
 )
-from kbroker.client.config_sources import SOURCES
+from kbroker.client.admin.config_sources import SOURCES
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
@@ -152,14 +152,16 @@ async def get(
       kbroker config get topic orders
       kbroker config get broker 0 log.retention.ms --docs
     """
-    from kbroker.client import admin
+    from kbroker.client.admin import topics_and_configs
 
     async with session.cluster() as cluster:
         resource = await _resource(cluster, kind, name)
-        found = await admin.describe_configs_with_defaults(cluster, resource, name, list(keys) or None)
+        found = await topics_and_configs.describe_configs_with_defaults(
+            cluster, resource, name, list(keys) or None
+        )
         missing = [key for key in keys if key not in {each.name for each in found}]
         if missing:
-            known = await admin.describe_configs_with_defaults(cluster, resource, name)
+            known = await topics_and_configs.describe_configs_with_defaults(cluster, resource, name)
             raise unknown_config(cluster, missing[0], kind, name, known)
     shown = [each for each in found if keys or everything or each.config_source != DEFAULT]
     shown.sort(key=lambda each: each.name)
@@ -236,12 +238,14 @@ async def change(
 
     The warnings and prompts also cover the `adds_partitions` partitions that the caller adds afterwards.
     """
-    from kbroker.client import admin
-    from kbroker.client.consequences import ProposedChange, consequences_of
+    from kbroker.client.admin import topics_and_configs
+    from kbroker.client.preview.consequences import ProposedChange, consequences_of
     from kbroker.config.hints import with_cure
     from kbroker.errors import KafkaError
 
-    alter = partial(admin.alter_configs, cluster, resource, name, setting=setting, deleting=unset)
+    alter = partial(
+        topics_and_configs.alter_configs, cluster, resource, name, setting=setting, deleting=unset
+    )
     values = {**setting, **dict.fromkeys(unset)}
     proposed = ProposedChange(resource, name, values, adds_partitions=adds_partitions)
     found = await consequences_of(cluster, [proposed], search_tiered=not session.yes)
@@ -281,7 +285,7 @@ def confirm_more_partitions(session: Session, topics: str) -> None:
 
 async def must_be_known(cluster: Cluster, resource: int, name: str, keys: Iterable[str]) -> None:
     """Fail if any of `keys` is an unknown config, because brokers silently accept unsetting a misspelled name."""
-    from kbroker.client import admin
+    from kbroker.client.admin import topics_and_configs
     from kbroker.errors import ErrorCode, KafkaError
 
     if not keys:
@@ -291,7 +295,7 @@ async def must_be_known(cluster: Cluster, resource: int, name: str, keys: Iterab
         await cluster.metadata([])
         name = str(next(iter(cluster.brokers)))
     try:
-        known = await admin.describe_configs_with_defaults(cluster, resource, name)
+        known = await topics_and_configs.describe_configs_with_defaults(cluster, resource, name)
     except KafkaError as error:
         if error.code not in (
             ErrorCode.TOPIC_AUTHORIZATION_FAILED,
@@ -303,7 +307,9 @@ async def must_be_known(cluster: Cluster, resource: int, name: str, keys: Iterab
     names = {each.name for each in known}
     for key in keys:
         if key not in names and not key.startswith(OF_A_LISTENER):
-            kind = {admin.TOPIC: "topic", admin.GROUP: "group"}.get(resource, "broker")
+            kind = {topics_and_configs.TOPIC: "topic", topics_and_configs.GROUP: "group"}.get(
+                resource, "broker"
+            )
             raise unknown_config(cluster, key, kind, name, known)
 
 
@@ -322,20 +328,20 @@ def unknown_config(
 
 
 async def _resource(cluster: Cluster, kind: str, name: str) -> int:
-    from kbroker.client import admin
+    from kbroker.client.admin import topics_and_configs
 
     if kind == "topic":
         await cluster.topic(name)
-        return admin.TOPIC
+        return topics_and_configs.TOPIC
     if kind == "group":
         if not name:
             raise click.UsageError("a group name is required. The defaults for all groups are broker configs")
-        return admin.GROUP
+        return topics_and_configs.GROUP
     if name and not name.isdecimal():
         raise click.UsageError(
             f'invalid broker id {name!r}. Specify a number, or "" for the cluster-wide default'
         )
-    return admin.BROKER
+    return topics_and_configs.BROKER
 
 
 def _value(found: DescribeConfigsResourceResult) -> str | None:

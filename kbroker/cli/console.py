@@ -13,10 +13,10 @@ import click
 
 from kbroker import __version__
 from kbroker.cli import GivenPath
+from kbroker.cli.advice.proposals import Invocation
 from kbroker.cli.common import Session, remote
-from kbroker.cli.help_layout import Command
-from kbroker.cli.proposals import Invocation
-from kbroker.cli.registry_option import registry_option, settings_of
+from kbroker.cli.connecting.registry_option import registry_option, settings_of
+from kbroker.cli.terminal.help_layout import Command
 from kbroker.console.site import DEFAULT_PORT, LOOPBACK, Site, chosen_token, listen
 
 if TYPE_CHECKING:
@@ -29,12 +29,12 @@ class _Advisor:
     """Explains an error in the console as the equivalent subcommand would."""
 
     def explain(self, error: BaseException, action: Action | None = None) -> str:
-        from kbroker.cli.fixes import say
+        from kbroker.cli.advice.fixes import say
 
         return say(error, invocation=action and Invocation(*action))
 
     def grant(self, error: BaseException, action: Action) -> str | None:
-        from kbroker.cli.grants import command_to_grant
+        from kbroker.cli.advice.grants import command_to_grant
 
         return command_to_grant(error, Invocation(*action))
 
@@ -106,7 +106,7 @@ async def console(
         port = DEFAULT_PORT
     async with AsyncExitStack() as stack:
         if registry_fd is not None:
-            from kbroker.cli.dev_registry import serving_on_demand
+            from kbroker.cli.dev.registry import serving_on_demand
 
             schema_registry = await stack.enter_async_context(serving_on_demand(session.reach, registry_fd))
         registry = settings_of(session.reach, schema_registry)

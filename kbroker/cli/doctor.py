@@ -10,9 +10,9 @@ import click
 
 from kbroker.cli.arguments import complete_topics
 from kbroker.cli.common import Session, remote
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import on_terminal, printable, styled, text_of
-from kbroker.cli.registry_option import required_registry
+from kbroker.cli.connecting.registry_option import required_registry
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import on_terminal, printable, styled, text_of
 
 if TYPE_CHECKING:
     from kbroker.cli.diagnosis.findings import Finding
@@ -136,8 +136,8 @@ async def _probe(url: str, token: str, *, pages: bool) -> AsyncIterator[Finding]
 
 
 def _route(text: str) -> tuple[Address, Address]:
-    from kbroker.bootstrap import parse_servers
     from kbroker.client.connection import Address
+    from kbroker.text.bootstrap import parse_servers
 
     try:
         (told,), (target,) = (parse_servers(each).addresses for each in text.split("="))

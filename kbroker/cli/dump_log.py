@@ -10,7 +10,7 @@ import click
 from kbroker.cli.common import stdout_written
 from kbroker.cli.dumps import indexes, journal, segments, tables
 from kbroker.cli.dumps.common import Damage, Depth, Dump, plain_name
-from kbroker.cli.output import print_lines
+from kbroker.cli.terminal.output import print_lines
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
 
 DUMPERS: dict[str, Dump] = {

@@ -21,10 +21,10 @@ from kbroker.cli.apply import (
 )
 from kbroker.cli.common import Failure, Session, interruptible, remote
 from kbroker.cli.config import confirm_losses, confirm_more_partitions
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import json_text, printable
 from kbroker.cli.setup import files
-from kbroker.client import acls
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import json_text, printable
+from kbroker.client.admin import acls
 from kbroker.client.errors import ClientError
 from kbroker.errors import KafkaError
 from kbroker.provisioning.changes import Plan, Step, pairs, some_names

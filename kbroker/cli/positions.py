@@ -7,9 +7,9 @@ from typing import Any, TypeVar
 
 import click
 
-from kbroker.client.admin import Place
-from kbroker.client.position_text import AS_A_TIME, FORMS, LIKE_A_TIME_FROM, parse
-from kbroker.client.positions import Position
+from kbroker.client.admin.position_text import AS_A_TIME, FORMS, LIKE_A_TIME_FROM, parse
+from kbroker.client.admin.positions import Position
+from kbroker.client.admin.topics_and_configs import Place
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -15,18 +15,18 @@ import click
 
 from kbroker.cli.arguments import complete_subjects, topic_argument
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import printable
-from kbroker.cli.registry_option import is_typed, registry_option, required_registry
+from kbroker.cli.connecting.registry_option import is_typed, registry_option, required_registry
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import printable
 from kbroker.client.decoding.names import PLAIN_FORMATS
-from kbroker.client.partitioners import CRC32, MURMUR2, PARTITIONERS, Evidence
-from kbroker.sizes import counted, duration_text, size_text
+from kbroker.client.producing.partitioners import CRC32, MURMUR2, PARTITIONERS, Evidence
+from kbroker.text.sizes import counted, duration_text, size_text
 
 if TYPE_CHECKING:
     from kbroker.cli.records.old_records import OldRecords
     from kbroker.cli.records.sources import Encoder, Source
     from kbroker.client.connection import Address
-    from kbroker.client.producer import Producer
+    from kbroker.client.producing.producer import Producer
 
 ACKS = {"0": 0, "1": 1, "all": -1, "-1": -1}
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -218,9 +218,9 @@ async def produce(
       echo k1: | kbroker produce orders -K : -Z
       kbroker consume orders -e -o json | kbroker produce copy -i json --repartition
     """
-    from kbroker.cli.progress import Progress
     from kbroker.cli.records.sources import PairSource, RecordSource, ValueSource
-    from kbroker.client.producer import Producer
+    from kbroker.cli.terminal.progress import Progress
+    from kbroker.client.producing.producer import Producer
     from kbroker.protocol.compression import CODECS as CODES
     from kbroker.protocol.records import encode_headers
 
@@ -424,8 +424,8 @@ def failure(producer: Producer, error: BaseException, names: Sequence[str]) -> s
 
     If each file is one record, the message refers to the file in `names` instead of a line number.
     """
-    from kbroker.cli.fixes import say
-    from kbroker.client.batch_sender import TOO_LARGE
+    from kbroker.cli.advice.fixes import say
+    from kbroker.client.producing.batch_sender import TOO_LARGE
     from kbroker.errors import KafkaError
 
     error = min([error, *producer.failures()], key=lambda each: getattr(each, "line", 0))

@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from kbroker.cli import profiles
 from kbroker.cli.common import (
     Failure,
     ask_password,
@@ -20,10 +19,11 @@ from kbroker.cli.common import (
     output_option,
     yes_option,
 )
-from kbroker.cli.help_layout import ConnectionOption, Group
-from kbroker.cli.output import Column, Table, print_json, printable, prints, show
-from kbroker.cli.profiles import Profiles
-from kbroker.cli.questions import Question
+from kbroker.cli.connecting import profiles
+from kbroker.cli.connecting.profiles import Profiles
+from kbroker.cli.terminal.help_layout import ConnectionOption, Group
+from kbroker.cli.terminal.output import Column, Table, print_json, printable, prints, show
+from kbroker.cli.terminal.questions import Question
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.options import READ_ONLY
 
@@ -86,9 +86,9 @@ def create(
       kbroker profile create local -b localhost:9092 --use
       kbroker profile create prod --command-config prod.properties --read-only
     """
-    from kbroker.cli.client_settings import load_properties
-    from kbroker.cli.login_scope import with_registry
-    from kbroker.cli.profile_text import with_flags
+    from kbroker.cli.connecting.client_settings import load_properties
+    from kbroker.cli.connecting.login_scope import with_registry
+    from kbroker.cli.connecting.profile_text import with_flags
 
     store = Profiles()
     if os.path.lexists(store.file_of(name)) and not replace:
@@ -118,7 +118,7 @@ def create(
 
 def _is_read_only(file: Path) -> bool:
     """Tell whether a profile's file exists, is valid, and forbids changes."""
-    from kbroker.cli.client_settings import is_read_only, load_properties
+    from kbroker.cli.connecting.client_settings import is_read_only, load_properties
 
     try:
         return is_read_only(load_properties(file), file)
@@ -128,9 +128,9 @@ def _is_read_only(file: Path) -> bool:
 
 def _checked(options: dict[str, str], file: Path) -> dict[str, str]:
     """Validate a new profile's options. Return them with any missing password added from the environment or a prompt."""
-    from kbroker.cli.client_settings import reach
-    from kbroker.cli.indirect_options import Unresolved
-    from kbroker.cli.profile_text import with_login
+    from kbroker.cli.connecting.client_settings import reach
+    from kbroker.cli.connecting.indirect_options import Unresolved
+    from kbroker.cli.connecting.profile_text import with_login
     from kbroker.client.schemas.settings import registry_settings
 
     def ask_for(target: str, user: str) -> str:
@@ -190,8 +190,13 @@ def list_(output: str) -> None:
 
 
 def _summary(file: Path) -> dict[str, Any]:
-    from kbroker.cli.client_settings import BOOTSTRAP, LIBRDKAFKA_BOOTSTRAP, is_read_only, load_properties
-    from kbroker.cli.profile_text import without_secrets
+    from kbroker.cli.connecting.client_settings import (
+        BOOTSTRAP,
+        LIBRDKAFKA_BOOTSTRAP,
+        is_read_only,
+        load_properties,
+    )
+    from kbroker.cli.connecting.profile_text import without_secrets
 
     try:
         options = load_properties(file, "the profile")
@@ -258,8 +263,8 @@ def print_(name: str | None, output: str) -> None:
     Examples:
       kbroker profile print prod
     """
-    from kbroker.cli.client_settings import load_properties
-    from kbroker.cli.profile_text import without_secrets
+    from kbroker.cli.connecting.client_settings import load_properties
+    from kbroker.cli.connecting.profile_text import without_secrets
 
     store = Profiles()
     if name is None and (name := store.in_effect()) is None:

@@ -11,8 +11,8 @@ import click
 
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.config import pairs
-from kbroker.cli.help_layout import Group
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import (
     PIPE,
     TERMINAL,
     Column,
@@ -123,7 +123,7 @@ async def set_(session: Session, entity: Entity, assignments: dict[str, str]) ->
       kbroker quota set --user ann producer_byte_rate=10MiB
       kbroker quota set --default-client-id request_percentage=50
     """
-    from kbroker.client.quotas import alter_quotas
+    from kbroker.client.admin.quotas import alter_quotas
     from kbroker.config.units import with_amount
 
     _check_keys(entity, assignments)
@@ -163,7 +163,7 @@ async def list_(session: Session, entity: Entity) -> None:
       kbroker quota list
       kbroker quota list --user ann
     """
-    from kbroker.client.quotas import describe_quotas
+    from kbroker.client.admin.quotas import describe_quotas
 
     async with session.cluster() as cluster:
         entries = await describe_quotas(cluster, entity, strict=False)
@@ -202,7 +202,7 @@ async def remove(session: Session, entity: Entity, keys: tuple[str, ...]) -> Non
       kbroker quota remove --user ann producer_byte_rate
       kbroker quota remove --default-client-id
     """
-    from kbroker.client.quotas import alter_quotas, describe_quotas
+    from kbroker.client.admin.quotas import alter_quotas, describe_quotas
 
     _check_keys(entity, keys)
     async with session.cluster() as cluster:

@@ -19,13 +19,13 @@ from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.restore import recovered
 from kbroker.bucket.store import Bucket
 from kbroker.cli import GivenPath
+from kbroker.cli.advice.fixes import say
 from kbroker.cli.buckets import bucket_at
 from kbroker.cli.common import confirm, login_of, login_options, stdout_written, yes_option
-from kbroker.cli.fixes import say
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import printable
-from kbroker.cli.questions import Question
-from kbroker.client.controller_search import Finding, ask_all
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import printable
+from kbroker.cli.terminal.questions import Question
+from kbroker.client.admin.controller_search import Finding, ask_all
 from kbroker.client.errors import ClientError
 from kbroker.cluster.journal import RAFT_JOURNAL, is_local_file
 from kbroker.cluster.names import restored_name

@@ -10,7 +10,7 @@ import click
 from kbroker import __version__
 from kbroker.cli import GivenPath
 from kbroker.cli.common import Session, remote
-from kbroker.cli.help_layout import Command
+from kbroker.cli.terminal.help_layout import Command
 from kbroker.registry.site import DEFAULT_PORT, DEFAULT_TOPIC, Site
 from kbroker.web.listening import LOOPBACK, listen
 

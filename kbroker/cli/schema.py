@@ -14,8 +14,9 @@ import click
 
 from kbroker.cli.arguments import complete_subjects
 from kbroker.cli.common import Failure, Session, interruptible, refuse_dashes, remote, yes_option
-from kbroker.cli.help_layout import Group
-from kbroker.cli.output import (
+from kbroker.cli.connecting.registry_option import registry_option, required_registry, target_of
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import (
     NUMBER,
     Column,
     Table,
@@ -27,7 +28,6 @@ from kbroker.cli.output import (
     prints,
     styled,
 )
-from kbroker.cli.registry_option import registry_option, required_registry, target_of
 from kbroker.client.errors import RegistryRefusal
 
 if TYPE_CHECKING:
@@ -466,7 +466,7 @@ async def _latest(registry: Registry, subject: str) -> Stored | None:
 async def _new_schema(
     registry: Registry, subject: str, *, file: str, schema_type: str | None, references: tuple[str, ...]
 ) -> NewSchema:
-    from kbroker.cli.client_settings import read_file
+    from kbroker.cli.connecting.client_settings import read_file
     from kbroker.client.schemas.files import schema_in
     from kbroker.client.schemas.registry import NewSchema
 

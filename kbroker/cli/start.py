@@ -124,7 +124,7 @@ def start(
         if only_checks:
             check(settings)
         else:
-            from kbroker.cli.predecessor import wait_for_predecessor
+            from kbroker.cli.serving.predecessor import wait_for_predecessor
 
             wait_for_predecessor(settings)
             serve(settings, announce)
@@ -197,7 +197,7 @@ def restore_of(url: str | None, at: str | None, allow_partial: bool) -> list[str
 
 def serve(settings: Settings, on_ready: Callable[[str], None]) -> None:
     """Warn about questionable settings, and run the broker."""
-    from kbroker.cli.process import run
+    from kbroker.cli.serving.process import run
 
     # Resolve the advertised host name now, because the lookup can block and must not delay client requests.
     _ = settings.advertised_listeners
@@ -213,7 +213,7 @@ def serve(settings: Settings, on_ready: Callable[[str], None]) -> None:
 
 def check(settings: Settings) -> None:
     """Warn about questionable settings, and raise StartError for settings that would prevent startup."""
-    from kbroker.cli import process
+    from kbroker.cli.serving import process
     from kbroker.config.tiering import ENCRYPTION_FIX, encryption_option, ignored_encryption_text
 
     warn(settings)
@@ -271,7 +271,7 @@ def _check_secured_data(settings: Settings) -> None:
 
 def host_name() -> str:
     """Return the host name to advertise for a listener that binds to all addresses and has no advertised host."""
-    from kbroker.cli.advertised import canonical_host_name
+    from kbroker.cli.serving.advertised import canonical_host_name
 
     return canonical_host_name()
 
@@ -279,7 +279,7 @@ def host_name() -> str:
 def warn(settings: Settings) -> None:
     """Warn if advertised.listeners has a local port on which the broker does not listen."""
     if "advertised.listeners" in settings.static:
-        from kbroker.cli.advertised import check_ports
+        from kbroker.cli.serving.advertised import check_ports
 
         check_ports(settings)
 
@@ -337,7 +337,7 @@ def check_alone(settings: Settings) -> None:
 
 def announce(serving: str) -> None:
     """Print the line on stdout that announces that the broker is ready."""
-    from kbroker.cli.process import process_age
+    from kbroker.cli.serving.process import process_age
 
     build = " (compiled)" if is_compiled() else ""  # as in --version
     try:
@@ -348,8 +348,8 @@ def announce(serving: str) -> None:
 
 def stop_with(sentence: str) -> NoReturn:
     """Print a startup error on stderr and exit with status 1. The message may have one line for each problem."""
-    from kbroker.cli.error_layout import for_stderr
-    from kbroker.cli.output import printable
+    from kbroker.cli.terminal.error_layout import for_stderr
+    from kbroker.cli.terminal.output import printable
 
     lines = f"kbroker cannot start: {sentence}".split("\n")
     click.echo(for_stderr("\n".join(map(printable, lines))), err=True)

@@ -10,8 +10,8 @@ import click
 
 from kbroker.cli.arguments import complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
-from kbroker.cli.help_layout import Group
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import (
     MILLISECONDS,
     NUMBER,
     Column,
@@ -21,10 +21,10 @@ from kbroker.cli.output import (
     printable,
     prints,
 )
-from kbroker.client import transactions
+from kbroker.client.admin import transactions
 from kbroker.client.cluster import Cluster
 from kbroker.client.commands import ClusterCommands
-from kbroker.client.open_transactions import (
+from kbroker.client.monitoring.open_transactions import (
     OpenTransaction,
     Status,
     open_at,
@@ -33,7 +33,7 @@ from kbroker.client.open_transactions import (
 )
 
 if TYPE_CHECKING:
-    from kbroker.client.admin import Place
+    from kbroker.client.admin.topics_and_configs import Place
     from kbroker.client.cluster import Cluster
 
 UNKNOWN_WHY = "a coordinator is unavailable, or you do not have DESCRIBE permission on some transactional ids"

@@ -18,8 +18,8 @@ from kbroker.cli.common import (
     remote,
     yes_option,
 )
-from kbroker.cli.help_layout import Group
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import (
     NUMBER,
     Column,
     Table,
@@ -65,7 +65,7 @@ def _new_password(session: Session, name: str, file: BinaryIO | None) -> str:
 
 
 def _password_in(data: bytes) -> str:
-    from kbroker.client.users import new_password_in
+    from kbroker.client.admin.users import new_password_in
 
     try:
         return new_password_in(data)
@@ -115,7 +115,7 @@ async def create(
       kbroker user create ann
       kbroker user create billing --password-file billing.password --client-files billing
     """
-    from kbroker.client import users
+    from kbroker.client.admin import users
     from kbroker.config.client_files import PURPOSES
 
     shown, password = printable(name), _new_password(session, name, password_file)
@@ -242,7 +242,7 @@ async def change_password(
     Examples:
       kbroker user password ann
     """
-    from kbroker.client import users
+    from kbroker.client.admin import users
 
     password = _new_password(session, name, password_file)
     async with session.cluster() as cluster:
@@ -261,7 +261,7 @@ async def list_(session: Session) -> None:
     Examples:
       kbroker user list
     """
-    from kbroker.client import users
+    from kbroker.client.admin import users
 
     async with session.cluster() as cluster:
         found = await users.describe_users(cluster)
@@ -286,7 +286,7 @@ async def delete(session: Session, names: tuple[str, ...]) -> None:
     Examples:
       kbroker user delete ann
     """
-    from kbroker.client import users
+    from kbroker.client.admin import users
     from kbroker.client.tasks import each_result
 
     async def delete_user(name: str) -> None:
@@ -308,7 +308,7 @@ async def delete(session: Session, names: tuple[str, ...]) -> None:
 
 
 async def _credentials(cluster: Cluster, name: str) -> dict[str, int]:
-    from kbroker.client import users
+    from kbroker.client.admin import users
 
     found = await users.describe_users(cluster, name)
     if name not in found:

@@ -13,7 +13,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from kbroker import __version__
-from kbroker.client import alerts
+from kbroker.client import tls_alerts
 from kbroker.client.errors import (
     Cause,
     Disconnected,
@@ -25,7 +25,7 @@ from kbroker.client.errors import (
     TooOld,
     Unreachable,
 )
-from kbroker.client.trust import why_not_accepted
+from kbroker.client.tls_trust import why_not_accepted
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages import APIS, OWN_SOFTWARE, RESPONSES
@@ -337,7 +337,7 @@ _UNSUPPORTED = ErrorCode.UNSUPPORTED_VERSION.to_bytes(2, "big")
 
 
 def _disconnected(address: Address, error: Exception) -> Disconnected | Unreachable:
-    alert = alerts.of(error)
+    alert = tls_alerts.of(error)
     if alert is not None:  # with TLS 1.3, a rejected client certificate is reported after the handshake
         return _refused(address, *alert)
     if isinstance(error, OSError):
@@ -431,7 +431,7 @@ def _refused(address: Address, said: str, cause: Cause) -> TlsRefused:
 def _not_connected(address: Address, error: Exception, *, tls: bool) -> Unreachable:
     if isinstance(error, ssl.SSLCertVerificationError):
         return TlsRefused(*why_not_accepted(address, error))
-    alert = alerts.of(error)
+    alert = tls_alerts.of(error)
     if alert is not None:
         return _refused(address, *alert)
     why = _why_not(address, error)

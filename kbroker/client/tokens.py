@@ -29,12 +29,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus, unquote, urlencode
 
-from kbroker import base64url
 from kbroker.client.errors import Cause, ClientError
 from kbroker.config.text import decode_text
 from kbroker.config.tls import TlsOptions
 from kbroker.errors import StartError
 from kbroker.security.sasl import provider_http
+from kbroker.text import base64url
 
 URL, EXTENSIONS = "sasl.oauthbearer.token.endpoint.url", "sasl.oauthbearer.extensions"
 ANSWER_BYTES_MAX = 1 << 20

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from kbroker.bootstrap import parse_servers
 from kbroker.config.broker import VOTERS_MAX, BrokerOptions
 from kbroker.errors import StartError
 from kbroker.model import BrokerId, host_port
+from kbroker.text.bootstrap import parse_servers
 
 Address = tuple[str, int]
 

@@ -15,7 +15,7 @@ from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.ignored_options import CLIENT_OPTIONS, KNOWN
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.config.units import unit_of
-from kbroker.spelling import may_propose
+from kbroker.text.spelling import may_propose
 
 # Similarity cutoffs for difflib. ALIKE allows one or two wrong letters in a typical name, and RELATED allows a loose
 # resemblance.

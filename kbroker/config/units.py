@@ -12,8 +12,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from kbroker.sizes import duration_text, size_text
-from kbroker.times import UNITS_MS
+from kbroker.text.sizes import duration_text, size_text
+from kbroker.text.times import UNITS_MS
 
 _UNITS_BYTES = {
     f"{letter}{rest}": 1 << 10 * power

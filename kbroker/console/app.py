@@ -44,7 +44,7 @@ from kbroker.console.submissions import Check
 from kbroker.console.tables import breakable
 from kbroker.console.visitors import same
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 from kbroker.web.guard import Guard, Offence
 
 HERE = Path(__file__).parent

@@ -2,7 +2,8 @@
 
 The overview refreshes every two seconds, but checking all groups queries every coordinator and reads records. A check
 therefore has a time limit, and its `Summary` is cached. Detecting a stuck group takes a minute of observations, so all
-pages share one `GroupWatch` for each group that was opened or may be behind. The rules are in `client/standing.py`.
+pages share one `GroupWatch` for each group that was opened or may be behind.
+The rules are in `client/progress/group_status.py`.
 """
 
 from __future__ import annotations
@@ -14,15 +15,15 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from kbroker.client import standing
+from kbroker.client.admin.group_kinds import Description
+from kbroker.client.admin.groups import list_groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
-from kbroker.client.group_kinds import Description
-from kbroker.client.group_watch import GroupWatch
-from kbroker.client.groups import list_groups
-from kbroker.client.lag import Progress, lags_of
-from kbroker.client.standing import EXPLAINED_MAX, GroupStanding, Status, standings_of, urgency
-from kbroker.client.unread import Budget
+from kbroker.client.progress import group_status
+from kbroker.client.progress.group_status import EXPLAINED_MAX, GroupStanding, Status, standings_of, urgency
+from kbroker.client.progress.group_watch import GroupWatch
+from kbroker.client.progress.lag import Progress, lags_of
+from kbroker.client.progress.unread import Budget
 from kbroker.errors import KafkaError
 
 CHECK_SECONDS, REUSE_SECONDS = 1.2, 30.0
@@ -133,7 +134,7 @@ class Attention:
             return Summary(began)
         seconds_left = CHECK_SECONDS - (time.monotonic() - began)
         budget = Budget(
-            min(seconds_left, standing.LOOKUP_SECONDS), standing.READS_PER_BROKER, reads_recent=False
+            min(seconds_left, group_status.LOOKUP_SECONDS), group_status.READS_PER_BROKER, reads_recent=False
         )
         found = await self.of_groups(cluster, list(lags.found.values()) if lags else [], budget)
         marked = sorted((each for each in found.values() if each.is_marked), key=urgency)

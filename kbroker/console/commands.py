@@ -9,8 +9,8 @@ from collections.abc import Mapping
 import msgspec
 
 from kbroker.client.commands import ADMIN_FILE, ClusterCommands
+from kbroker.client.consuming.record_json import document
 from kbroker.client.decoding.decoded import SCHEMA_STEP, Origin
-from kbroker.client.record_json import document
 from kbroker.client.schemas.settings import INHERIT, RegistrySettings
 from kbroker.client.settings import ClientSettings
 from kbroker.client.shell import shell_line

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import quote, urlencode
 
 from kbroker.client.decoding.decoded import visible as visible
-from kbroker.sizes import duration_text, size_text
+from kbroker.text.sizes import duration_text, size_text
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _FIRST_WORDS = (

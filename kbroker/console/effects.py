@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kbroker.client import admin, groups
+from kbroker.client.admin import groups, topics_and_configs
+from kbroker.client.admin.config_sources import OF_THE_TOPIC
 from kbroker.client.cluster import Cluster
-from kbroker.client.config_sources import OF_THE_TOPIC
 from kbroker.console.submissions import digest_of
 
 
@@ -35,7 +35,7 @@ async def has_records(topic: str, cluster: Cluster) -> bool:
 
 async def has_override(topic: str, key: str, value: str | None, cluster: Cluster) -> bool:
     """Return whether a topic sets a config to `value`. None means that the topic does not set it."""
-    found = await admin.describe_configs(cluster, admin.TOPIC, topic)
+    found = await topics_and_configs.describe_configs(cluster, topics_and_configs.TOPIC, topic)
     return value == {each.name: each.value for each in found if each.config_source == OF_THE_TOPIC}.get(key)
 
 
@@ -45,12 +45,12 @@ async def has_offsets(group: str, digest: str, cluster: Cluster) -> bool:
     return digest == offsets_digest({place: each.offset for place, each in found.items()})
 
 
-def offsets_digest(offsets: Mapping[admin.Place, int]) -> str:
+def offsets_digest(offsets: Mapping[topics_and_configs.Place, int]) -> str:
     return digest_of(sorted(offsets.items()))
 
 
 async def _record_counts(topic: str, cluster: Cluster) -> list[int | None]:
     """Return the number of offsets in each partition, or None where it is unknown."""
     places = [(topic, part.partition_index) for part in (await cluster.topic(topic)).partitions]
-    ranges = await admin.known_ranges(cluster, places)
+    ranges = await topics_and_configs.known_ranges(cluster, places)
     return [len(ranges[place]) if place in ranges else None for place in places]

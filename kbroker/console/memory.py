@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from weakref import WeakKeyDictionary
 
-from kbroker.client.reset_outcomes import Started
+from kbroker.client.progress.reset_outcomes import Started
 from kbroker.client.schemas.settings import RegistrySettings
 from kbroker.console.attention import Attention
 from kbroker.console.catalogs import Catalogs

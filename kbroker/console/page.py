@@ -14,6 +14,8 @@ from jinja2 import Environment
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from kbroker.client.admin.partial_changes import PartlyApplied
+from kbroker.client.admin.topic_description import id_of
 from kbroker.client.changes import Changes, Effect
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import (
@@ -27,9 +29,7 @@ from kbroker.client.errors import (
     RegistryRefusal,
     Unreachable,
 )
-from kbroker.client.partial_changes import PartlyApplied
 from kbroker.client.settings import login_principal
-from kbroker.client.topics import id_of
 from kbroker.console.advice import Action, Advisor
 from kbroker.console.catalogs import Catalogs
 from kbroker.console.clusters import Clusters

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from kbroker.client.admin import Place
-from kbroker.client.rates import Rate, Sample, rate_between
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.monitoring.rates import Rate, Sample, rate_between
 
 # The maximum time span of a chart. Older samples are discarded.
 WINDOW_SECONDS = 600.0

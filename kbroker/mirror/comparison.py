@@ -14,8 +14,8 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 from uuid import UUID
 
-from kbroker.client import admin
-from kbroker.client.admin import Place
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.commands import ClusterCommands
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, state_of
@@ -235,6 +235,6 @@ def _sum_of(topic: Topic, extents: Mapping[Place, Extent]) -> tuple[int, int]:
 
 
 async def _ranges(side: Side, places: list[Place]) -> dict[Place, tuple[int, int]]:
-    starts = await side.call(admin.known_offsets, places, admin.EARLIEST)
-    ends = await side.call(admin.known_offsets, starts, admin.LATEST)
+    starts = await side.call(topics_and_configs.known_offsets, places, topics_and_configs.EARLIEST)
+    ends = await side.call(topics_and_configs.known_offsets, starts, topics_and_configs.LATEST)
     return {place: (starts[place], end) for place, end in ends.items()}

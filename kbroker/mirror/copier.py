@@ -28,11 +28,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
-from kbroker.client.admin import Place
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
-from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
-from kbroker.client.fetching import RepeatedFetch
+from kbroker.client.consuming.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
+from kbroker.client.consuming.fetching import RepeatedFetch
 from kbroker.errors import ErrorCode
 from kbroker.mirror import marks, notes
 from kbroker.mirror.batches import Diverged

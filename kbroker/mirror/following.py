@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
-from kbroker.client import admin
-from kbroker.client.admin import Place
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.tasks import until_one_ends
 from kbroker.config.topic_state import TopicState
@@ -91,13 +91,17 @@ class Mirror:
         survey, source = await self.settle(), self.topics.source
         self._warn_of_surplus(survey)
         places = [place for original, _ in survey.followed for place in original.places]
-        await self.copy_to(await source.call(admin.known_offsets, places, admin.LATEST))
+        await self.copy_to(
+            await source.call(topics_and_configs.known_offsets, places, topics_and_configs.LATEST)
+        )
         topics, scope = await self.compare_topics(survey)
         groups = await self.groups.sync(scope, is_last=True)
         # Read the source cluster's end offsets again, so that a topic without new records counts as caught up now.
         # Otherwise the group offsets that were just copied would appear newer than the topic's records.
         asked_ms = self.clock.wall_ms()
-        self.copier.confirm(await source.call(admin.known_offsets, places, admin.LATEST), asked_ms)
+        self.copier.confirm(
+            await source.call(topics_and_configs.known_offsets, places, topics_and_configs.LATEST), asked_ms
+        )
         await self._save_notes(is_last=True)
         await self.left_behind.warn(groups)
         return survey, Report(topics, groups)

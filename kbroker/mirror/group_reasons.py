@@ -9,7 +9,7 @@ from kbroker.client.commands import ClusterCommands
 from kbroker.mirror.group_facts import Case, Choice, GroupFacts, Scope, missed_count
 from kbroker.mirror.reports import Place, loss_of_deletion, some_names
 from kbroker.mirror.selection import EXCLUDE_GROUP, KEEP_GROUP, REWIND_GROUP, option_for
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 # If --rewind-group has the same effect as reset commands, a message lists the commands for at most this many partitions.
 # For more, it suggests the option.

@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 from typing import NamedTuple
 
-from kbroker.client import groups, share_offsets
-from kbroker.client.admin import Place
-from kbroker.client.group_kinds import DEAD, SHARE
+from kbroker.client.admin import groups, share_offsets
+from kbroker.client.admin.group_kinds import DEAD, SHARE
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.producing.topic_writer import id_of
 from kbroker.client.tasks import in_portions
-from kbroker.client.topic_writer import id_of
 from kbroker.config.topic_state import is_mirror_group
 from kbroker.errors import ErrorCode
 from kbroker.mirror import conditional, offsets, promotion_record, written_offsets

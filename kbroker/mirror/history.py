@@ -21,9 +21,9 @@ from collections.abc import Collection, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from kbroker.client import groups
-from kbroker.client.admin import Place
-from kbroker.client.hidden_topics import can_hide_topics
+from kbroker.client.admin import groups
+from kbroker.client.admin.hidden_topics import can_hide_topics
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, is_mirror_group, state_of
 from kbroker.mirror import promotion_record
@@ -33,7 +33,7 @@ from kbroker.mirror.reports import some_names
 from kbroker.mirror.selection import REWIND_GROUP, Selection, option_for
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topics import Topic
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 
 class Way(Enum):

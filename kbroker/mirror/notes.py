@@ -8,8 +8,8 @@ from uuid import UUID
 
 import msgspec
 
-from kbroker.client import groups
-from kbroker.client.admin import Place
+from kbroker.client.admin import groups
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.config.topic_state import MIRROR_OWN_GROUP
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.mirror.reports import Freshness

@@ -22,9 +22,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from kbroker.client import groups
-from kbroker.client.admin import Place
-from kbroker.client.groups import Committed
+from kbroker.client.admin import groups
+from kbroker.client.admin.groups import Committed
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.errors import ErrorCode
 from kbroker.mirror import conditional, notes, written_offsets
 from kbroker.mirror.conditional import Changes, Outdated, Reading

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from kbroker.client import admin, groups, share_offsets
-from kbroker.client.admin import Place
+from kbroker.client.admin import groups, share_offsets, topics_and_configs
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.tasks import each_result
 from kbroker.mirror.group_facts import Choice, GroupFacts, Kind, Outside, Scope, share_progress, share_start
@@ -73,7 +73,7 @@ class OutsideReader:
         if facts.choice is Choice.REWIND or movement is Movement.MOVED:
             promoted = {at for name in names for at in self._copies[name].places}
             starts = await self._target.offsets(
-                [at for at in places if at in ours or at in promoted], admin.EARLIEST
+                [at for at in places if at in ours or at in promoted], topics_and_configs.EARLIEST
             )
             copied = sorted({name for name, _ in starts} & self._copies.keys())
             async for name, found in each_result(lambda name: self._extents(self._copies[name]), copied):
@@ -102,9 +102,13 @@ class OutsideReader:
         source, target = self._source, self._target
         listed = await source.call(Cluster.topic, copy.name)
         originals = [(copy.name, index) for index in range(len(listed.partitions))]
-        starts, ends = [await source.offsets(originals, when) for when in (admin.EARLIEST, admin.LATEST)]
+        starts, ends = [
+            await source.offsets(originals, when)
+            for when in (topics_and_configs.EARLIEST, topics_and_configs.LATEST)
+        ]
         our_starts, our_ends = [
-            await target.offsets(copy.places, when) for when in (admin.EARLIEST, admin.LATEST)
+            await target.offsets(copy.places, when)
+            for when in (topics_and_configs.EARLIEST, topics_and_configs.LATEST)
         ]
         # A promotion stores only the sum of a topic's end offsets. To get a lower bound on a partition's end offset at the
         # promotion, assume that all records since then were written to that partition.
@@ -121,7 +125,7 @@ async def _share_positions(side: Side, group: str) -> tuple[dict[Place, int], di
     """Return a share group's start offsets, and also each start offset plus the records finished beyond it."""
     starts, progress = {}, {}
     if places := list(await side.call(groups.committed, group)):
-        ends = await side.offsets(places, admin.LATEST)
+        ends = await side.offsets(places, topics_and_configs.LATEST)
         for place, each in (await side.call(share_offsets.start_offsets, group)).items():
             if each.offset is not None and place in ends:
                 starts[place] = share_start(each.offset, each.lag, ends[place]).offset

@@ -10,10 +10,10 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.isolation import READ_COMMITTED
 from kbroker.client.connection import Connection
-from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome
-from kbroker.client.isolation import READ_COMMITTED
+from kbroker.client.consuming.fetch_results import FetchPosition, FetchResult, Outcome
 from kbroker.errors import ErrorCode
 from kbroker.mirror import batches, marks, notes, reports, rereading
 from kbroker.mirror.batches import Diverged, Fingerprint
@@ -127,7 +127,7 @@ class PartitionCopy:
                 self._doubt_end, self._reread_to = note.doubt_end, 0
         self._start, self.end, self._last, self._leader, self.extent = start, end, last, None, None
         if not end and self._since_ms is not None and not self._is_compacted:
-            latest = await self._source_offset(admin.LATEST)
+            latest = await self._source_offset(topics_and_configs.LATEST)
             first = await self._source_offset(self._since_ms)
             self._skip_to = latest if first < 0 else first
         return before != (self.end, self.caught_up_ms, self._epoch)
@@ -283,7 +283,7 @@ class PartitionCopy:
         Raises Diverged if the source ends before the copy, and a retriable SideError in other cases.
         """
         offset, self._is_verified = self._fetch_offset, False
-        if (first := await self._source_offset(admin.EARLIEST)) > offset:
+        if (first := await self._source_offset(topics_and_configs.EARLIEST)) > offset:
             if first > self.end > 0:
                 lost = f"{self.end}-{first - 1}"
                 logger.warning(
@@ -295,7 +295,7 @@ class PartitionCopy:
             self._skip_to = first
         # Confirm the source's end offset with ListOffsets. A new leader's high watermark may lag in a Fetch response, but
         # not in ListOffsets (KIP-207).
-        elif (latest := await self._source_offset(admin.LATEST)) < self.end:
+        elif (latest := await self._source_offset(topics_and_configs.LATEST)) < self.end:
             raise Diverged(reports.lost_records(latest, self.end))
         else:
             raise self._source.error_at(self.place, ErrorCode.OFFSET_NOT_AVAILABLE)
@@ -332,7 +332,9 @@ class PartitionCopy:
         if answer.end_offset != self.end:
             raise target.error_at(place, ErrorCode.OFFSET_OUT_OF_RANGE)
         if answer.open_producer_ids:
-            offset = (await target.offsets([place], admin.LATEST, isolation=READ_COMMITTED))[place]
+            offset = (await target.offsets([place], topics_and_configs.LATEST, isolation=READ_COMMITTED))[
+                place
+            ]
             while offset < self.end:
                 offset, _ = await self._check_again(max(offset, self._start), self.end)
         self._doubt_end, self._reread_to = self.end, 0

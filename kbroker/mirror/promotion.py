@@ -18,11 +18,11 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from kbroker.client import admin
-from kbroker.client.admin import Place
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.isolation import READ_COMMITTED
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import ClientError
-from kbroker.client.isolation import READ_COMMITTED
-from kbroker.client.open_transactions import producers_of
+from kbroker.client.monitoring.open_transactions import producers_of
 from kbroker.client.tasks import all_of, in_portions
 from kbroker.config.topic_state import MirrorMark, TopicState, mirror_mark
 from kbroker.mirror import history, marks, offsets, promotion_record, target_only, written_offsets
@@ -130,7 +130,7 @@ async def rehearse(mirror: Mirror) -> tuple[Assessment, list[str]]:
     places = [place for place in found.scope.extents if place[0] not in found.scope.promoted]
     obstacles = found.report.obstacles()
     if places and not obstacles:
-        ends = await source.offsets(places, admin.LATEST)
+        ends = await source.offsets(places, topics_and_configs.LATEST)
         before = await mirror.groups.uses(ends)
         await mirror.sleep(QUIET_SECONDS)
         now = await mirror.groups.uses(ends)
@@ -206,7 +206,7 @@ async def copy_and_open(mirror: Mirror) -> Promotion:
 async def _catch_up(mirror: Mirror, survey: Survey, places: Sequence[Place]) -> None:
     """Copy the remaining records and group offsets of these partitions. Raises Refused if the source is not idle."""
     source = mirror.topics.source
-    ends = await source.offsets(places, admin.LATEST)
+    ends = await source.offsets(places, topics_and_configs.LATEST)
     before = await mirror.groups.uses(ends)
     quiet_at = mirror.clock.monotonic() + QUIET_SECONDS
     _refuse(_groups_in_use(before, before) + await _topics_in_use(source, ends))
@@ -329,8 +329,8 @@ def _groups_in_use(before: Mapping[str, Use], now: Mapping[str, Use]) -> list[st
 
 
 async def _topics_in_use(source: Side, ends: Mapping[Place, int]) -> list[str]:
-    uses, stable = [], await source.offsets(list(ends), admin.LATEST, isolation=READ_COMMITTED)
-    for (name, index), end in (await source.offsets(list(ends), admin.LATEST)).items():
+    uses, stable = [], await source.offsets(list(ends), topics_and_configs.LATEST, isolation=READ_COMMITTED)
+    for (name, index), end in (await source.offsets(list(ends), topics_and_configs.LATEST)).items():
         if end != ends[name, index]:
             uses.append(f"the topic {name} is still being written to at the source. Stop its producers")
         elif (first := stable[name, index]) < end:

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from kbroker.config.topic_state import TopicState
 from kbroker.mirror.selection import EXCLUDE_GROUP, KEEP_GROUP, REWIND_GROUP, option_for
 from kbroker.mirror.topics import COPY_ANEW, NEW, Action, Topic, Verdict
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 Place = tuple[str, int]
 

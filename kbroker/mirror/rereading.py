@@ -10,7 +10,7 @@ gap.
 
 from __future__ import annotations
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
 from kbroker.mirror import batches
 from kbroker.mirror.batches import Diverged
 from kbroker.mirror.side import Side
@@ -52,6 +52,6 @@ async def _read(side: Side, topic: Topic, index: int, offset: int) -> tuple[list
     fetched = await side.read(topic, index, offset, READ_BYTES)
     if found := batches.batches_in(fetched.records):
         return found, found[-1].next_offset
-    if (start := (await side.offsets([place], admin.EARLIEST))[place]) <= offset:
+    if (start := (await side.offsets([place], topics_and_configs.EARLIEST))[place]) <= offset:
         raise side.no_records_at(place, offset)
     return [], start

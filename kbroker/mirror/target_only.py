@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from kbroker.client import groups
-from kbroker.client.admin import Place
-from kbroker.client.open_transactions import producers_of
+from kbroker.client.admin import groups
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.monitoring.open_transactions import producers_of
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, is_mirror_group, mirror_mark
 from kbroker.mirror import notes, written_offsets

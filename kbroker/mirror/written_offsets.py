@@ -16,9 +16,9 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from kbroker.client import groups
-from kbroker.client.admin import Place
-from kbroker.client.groups import Committed
+from kbroker.client.admin import groups
+from kbroker.client.admin.groups import Committed
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import is_mirror_group
 from kbroker.mirror import notes

@@ -1,7 +1,7 @@
 """`Node`: one broker. It starts and stops the broker's components, most of which `wiring` builds.
 
-The event loop and the process belong to the node's owner, which is `cli/process.py` or the embedded broker. If the disk
-fails, the node calls `on_failure`. The owner then stops the node and raises its `failure`.
+The event loop and the process belong to the node's owner, which is `cli/serving/process.py` or the embedded broker.
+If the disk fails, the node calls `on_failure`. The owner then stops the node and raises its `failure`.
 """
 
 from __future__ import annotations

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kbroker.client.cluster import Cluster
-from kbroker.client.unknown_names import Expected, nearest, unknown_in_acls
+from kbroker.client.preview.unknown_names import Expected, nearest, unknown_in_acls
 from kbroker.provisioning.definitions import Definitions
 from kbroker.security.acls import Acl, Permission
-from kbroker.spelling import did_you_mean
+from kbroker.text.spelling import did_you_mean
 
 # The maximum number of unknown names reported per plan, because each one costs a search for similar names.
 UNKNOWN_NAMES_MAX = 20

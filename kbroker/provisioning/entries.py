@@ -34,7 +34,7 @@ from kbroker.provisioning.definitions import (
 )
 from kbroker.provisioning.values import BLANK, FLAGS, Value, hint_for_indentation
 from kbroker.schemas.model import SCHEMA_TYPES
-from kbroker.spelling import did_you_mean
+from kbroker.text.spelling import did_you_mean
 
 E = TypeVar("E", bound=Entry)
 

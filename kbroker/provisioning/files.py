@@ -15,10 +15,10 @@ from typing import BinaryIO, NamedTuple
 
 import msgspec
 
+from kbroker.client.admin.users import new_password_in
 from kbroker.client.errors import ClientError
+from kbroker.client.preview.unknown_names import nearest
 from kbroker.client.schemas.files import schema_in
-from kbroker.client.unknown_names import nearest
-from kbroker.client.users import new_password_in
 from kbroker.config import text as small_files
 from kbroker.config.text import FileTooLarge, read_small
 from kbroker.errors import StartError
@@ -29,7 +29,7 @@ from kbroker.provisioning.document import Document
 from kbroker.provisioning.entries import definitions_in, referenced_first
 from kbroker.provisioning.merging import Merger
 from kbroker.provisioning.work_tree import WorkTree
-from kbroker.spelling import WORD_CHARACTERS_MAX, is_slip
+from kbroker.text.spelling import WORD_CHARACTERS_MAX, is_slip
 
 # Enough for about 300,000 entries. A larger file was probably passed by mistake.
 FILE_BYTES_MAX = 64 << 20

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import connect
 from kbroker.client.errors import Cause, LoginRefused, TooOld
@@ -64,7 +64,9 @@ async def login_at(cluster: Cluster, acls: Sequence[Acl]) -> Login:
     node = cluster.controller_id if cluster.controller_id in cluster.brokers else min(cluster.brokers)
     # The values may be unavailable. Apache Kafka hides them even from clients that may describe broker configs.
     with suppress(KafkaError):
-        described = await admin.describe_configs(cluster, admin.BROKER, str(node), [_SUPER_USERS, _OPEN])
+        described = await topics_and_configs.describe_configs(
+            cluster, topics_and_configs.BROKER, str(node), [_SUPER_USERS, _OPEN]
+        )
         configs = {each.name: each.value or "" for each in described}
     is_open = configs.get(_OPEN, "").lower() == "true"
     is_super = principal in [each.strip() for each in configs.get(_SUPER_USERS, "").split(";")]

@@ -27,12 +27,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from kbroker.client import acls, admin
-from kbroker.client.backups import lacks_bucket
+from kbroker.client.admin import acls, topics_and_configs
+from kbroker.client.admin.backups import lacks_bucket
+from kbroker.client.admin.hidden_topics import undescribable
 from kbroker.client.cluster import Cluster
-from kbroker.client.consequences import ProposedChange, consequences_of
 from kbroker.client.errors import ClientError
-from kbroker.client.hidden_topics import undescribable
+from kbroker.client.preview.consequences import ProposedChange, consequences_of
 from kbroker.client.schemas.registry import Registry
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, SET_BUCKET, is_tiered
 from kbroker.errors import KafkaError
@@ -46,14 +46,17 @@ from kbroker.provisioning.reading import read_cluster, why_hidden
 from kbroker.provisioning.state import Login, State
 from kbroker.provisioning.subjects import Subjects
 from kbroker.security.acls import Acl
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 # How long to wait for an accepted change to become visible. A broker may learn of a change later than the controller.
 SETTLE_SECONDS = 15.0
 PAUSE_SECONDS, PAUSE_SECONDS_MAX = 0.05, 2.0
 
 _OF_REGISTRY = (Step.SET_COMPATIBILITY, Step.REGISTER, Step.DELETE_SUBJECT)
-_CONFIGURED_KINDS = {Step.CONFIGURE_TOPIC: admin.TOPIC, Step.CONFIGURE_GROUP: admin.GROUP}
+_CONFIGURED_KINDS = {
+    Step.CONFIGURE_TOPIC: topics_and_configs.TOPIC,
+    Step.CONFIGURE_GROUP: topics_and_configs.GROUP,
+}
 
 
 class Unconfirmed(ClientError):
@@ -285,7 +288,7 @@ class Provisioner:
         }
         topics = [
             ProposedChange(
-                admin.TOPIC,
+                topics_and_configs.TOPIC,
                 name,
                 configured.get(name, {}),
                 adds_partitions=growing.get(name, 0),
@@ -294,7 +297,7 @@ class Provisioner:
             for name in configured | growing
         ]
         groups = [
-            ProposedChange(admin.GROUP, each.name, each.values, before=each.before)
+            ProposedChange(topics_and_configs.GROUP, each.name, each.values, before=each.before)
             for each in plan.changes
             if each.step is Step.CONFIGURE_GROUP
         ]
@@ -320,8 +323,8 @@ class Provisioner:
         places = {each.name: [(each.name, index) for index in range(each.partitions or 0)] for each in topics}
         try:
             every = [place for some in places.values() for place in some]
-            starts = await admin.known_offsets(self._cluster, every, admin.EARLIEST)
-            ends = await admin.known_offsets(self._cluster, starts, admin.LATEST)
+            starts = await topics_and_configs.known_offsets(self._cluster, every, topics_and_configs.EARLIEST)
+            ends = await topics_and_configs.known_offsets(self._cluster, starts, topics_and_configs.LATEST)
         except KafkaError:
             starts = ends = {}
         lines = {}

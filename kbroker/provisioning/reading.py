@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterator, Seque
 from functools import partial
 from typing import Any, TypeVar
 
-from kbroker.client import acls, admin, groups, users
+from kbroker.client.admin import acls, groups, topics_and_configs, users
+from kbroker.client.admin.hidden_topics import undescribable
 from kbroker.client.cluster import Cluster
-from kbroker.client.consequences import is_relevant
 from kbroker.client.errors import ClientError, TooOld, error_of, raise_error
-from kbroker.client.hidden_topics import undescribable
+from kbroker.client.preview.consequences import is_relevant
 from kbroker.config.options import DEAD_LETTER_TOPIC, BadValue
 from kbroker.config.topic_state import MARKS, MIRROR_SOURCE
 from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
@@ -145,7 +145,7 @@ async def _topics(cluster: Cluster, only: Definitions | None, state: State) -> l
         ]
     state.topic_ids = {each.name or "": bytes(each.topic_id) for each in chosen}
     topics = {topic.name: topic for topic in map(_topic, chosen)}
-    async for name, config in _configs(cluster, admin.TOPIC, list(topics)):
+    async for name, config in _configs(cluster, topics_and_configs.TOPIC, list(topics)):
         if config.name == MIRROR_SOURCE and config.config_source == _SET_ON_TOPIC:
             state.mirrored.add(name)
         if is_relevant(config.name, config.config_source):
@@ -170,7 +170,7 @@ async def _find_hidden_topics(cluster: Cluster, only: Definitions, state: State)
     The names to try come from listing the config resources or, if that fails, from the prefixes and the ACLs.
     """
     try:
-        names = set(await admin.config_resources(cluster, admin.TOPIC))
+        names = set(await topics_and_configs.config_resources(cluster, topics_and_configs.TOPIC))
     except (TooOld, KafkaError):
         names = set(only.prefixes)
         try:
@@ -219,7 +219,7 @@ def differs_from_default(name: str, value: str, *, is_set: bool = True) -> bool:
 
 async def _configs(cluster: Cluster, kind: int, names: Sequence[str]) -> AsyncIterator[tuple[str, Any]]:
     """Yield (resource name, config) for each non-null config of the given topics or groups."""
-    resource = Resource.TOPIC if kind == admin.TOPIC else Resource.GROUP
+    resource = Resource.TOPIC if kind == topics_and_configs.TOPIC else Resource.GROUP
     denied: dict[str, ErrorCode] = {}
     for batch in batches(names):
         resources = [
@@ -254,7 +254,7 @@ async def _other_groups(
     """
     try:
         try:
-            names = await admin.configured_groups(cluster)
+            names = await topics_and_configs.configured_groups(cluster)
         except TooOld:
             # Kafka 4.0 has group configs, but only 4.1 can list them. A broker without ConsumerGroupHeartbeat v1 is older
             # than 4.0, and so has no group configs to read.
@@ -276,7 +276,7 @@ async def _other_groups(
 
 async def _groups(cluster: Cluster, names: Sequence[str]) -> list[Group]:
     found: dict[str, Group] = {}
-    async for name, config in _configs(cluster, admin.GROUP, sorted(names)):
+    async for name, config in _configs(cluster, topics_and_configs.GROUP, sorted(names)):
         if config.config_source == _SET_ON_GROUP:
             found.setdefault(name, Group(name, {})).configs[config.name] = config.value
     return list(found.values())

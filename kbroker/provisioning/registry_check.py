@@ -18,10 +18,10 @@ from collections.abc import Collection, Iterator
 from contextlib import aclosing, suppress
 from typing import NamedTuple
 
-from kbroker.client.batches import body_of, records_of
 from kbroker.client.cluster import Cluster
+from kbroker.client.consuming.batches import body_of, records_of
+from kbroker.client.consuming.log_reader import Kind, LogReader
 from kbroker.client.errors import ClientError
-from kbroker.client.log_reader import Kind, LogReader
 from kbroker.client.schemas.registry import Registry
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import RecordBatch

@@ -10,7 +10,7 @@ from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.protocol.wire import STRING_BYTES_MAX
 from kbroker.provisioning.definitions import ENTITY_TYPES, LIMITS, Place, WrongDefinition
-from kbroker.spelling import did_you_mean
+from kbroker.text.spelling import did_you_mean
 
 FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 _INNER_KEYS: dict[str, Collection[str]] = {

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from enum import Enum, auto
 
-from kbroker.client.batches import body_of, records_and_damage
+from kbroker.client.consuming.batches import body_of, records_and_damage
 from kbroker.protocol.record import Record as BatchRecord
 from kbroker.protocol.records import RecordBatch
 from kbroker.registry.records import (

@@ -11,9 +11,9 @@ from contextlib import asynccontextmanager
 from math import inf
 from typing import TypeVar
 
-from kbroker.client.admin import EARLIEST, LATEST
-from kbroker.client.batch_sender import TOO_LARGE
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST
 from kbroker.client.errors import ClientError, OtherCluster
+from kbroker.client.producing.batch_sender import TOO_LARGE
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe.logs import get_logger
 from kbroker.protocol.records import RecordBatch

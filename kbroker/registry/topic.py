@@ -9,16 +9,16 @@ from contextlib import suppress
 from math import inf
 from typing import NamedTuple, TypeVar
 
-from kbroker.client import admin
-from kbroker.client.batch_sender import TOPIC_NAMES
-from kbroker.client.bodies import body_of
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.isolation import READ_COMMITTED
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import connect
+from kbroker.client.consuming.fetch_results import FetchPosition, fetch_request
+from kbroker.client.consuming.fetching import fetch
 from kbroker.client.errors import ClientError, LoginRefused, Silent, code_of, error_about, raise_error
-from kbroker.client.fetch_results import FetchPosition, fetch_request
-from kbroker.client.fetching import fetch
-from kbroker.client.isolation import READ_COMMITTED
-from kbroker.client.producer import ACKS_ALL
+from kbroker.client.producing.batch_sender import TOPIC_NAMES
+from kbroker.client.producing.bodies import body_of
+from kbroker.client.producing.producer import ACKS_ALL
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.observe.logs import get_logger
 from kbroker.protocol import compression
@@ -131,8 +131,8 @@ class SchemaTopic:
             return
         name, value = fault.setting
         try:
-            await admin.alter_configs(
-                self._cluster, admin.TOPIC, self.name, setting={name: value}, deleting=()
+            await topics_and_configs.alter_configs(
+                self._cluster, topics_and_configs.TOPIC, self.name, setting={name: value}, deleting=()
             )
         except KafkaError as error:
             if error.code.retriable:
@@ -144,8 +144,8 @@ class SchemaTopic:
             del self._faults[fault]
 
     async def _configs(self) -> dict[str, str | None]:
-        found = await admin.describe_configs(
-            self._cluster, admin.TOPIC, self.name, list(upkeep.configs_for(1))
+        found = await topics_and_configs.describe_configs(
+            self._cluster, topics_and_configs.TOPIC, self.name, list(upkeep.configs_for(1))
         )
         return {config.name: config.value for config in found}
 
@@ -153,7 +153,7 @@ class SchemaTopic:
         replicas = max(min(upkeep.REPLICAS, len(self._cluster.brokers)), await self._default_replicas())
         configs = upkeep.configs_for(replicas)
         try:
-            await admin.create_topic(
+            await topics_and_configs.create_topic(
                 self._cluster, self.name, partitions=1, replicas=replicas, configs=configs
             )
         except KafkaError as error:
@@ -171,7 +171,9 @@ class SchemaTopic:
         with suppress(KafkaError):  # the registry's user may have no permission to describe broker configs
             for node in list(self._cluster.brokers)[:1]:
                 names = ["default.replication.factor"]
-                for config in await admin.describe_configs(self._cluster, admin.BROKER, str(node), names):
+                for config in await topics_and_configs.describe_configs(
+                    self._cluster, topics_and_configs.BROKER, str(node), names
+                ):
                     return int(config.value or 1)
         return 1
 

@@ -9,11 +9,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, closing, suppress
 from typing import Any, NamedTuple, TypeVar
 
-from kbroker.bootstrap import parse_servers
+from kbroker.client.admin.groups import list_all_groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address, Connection
 from kbroker.client.errors import ClientError
-from kbroker.client.groups import list_all_groups
 from kbroker.client.memo import Memo
 from kbroker.client.sasl import Credentials
 from kbroker.client.schemas.registry import Registry
@@ -28,6 +27,7 @@ from kbroker.provisioning.plan import Choices
 from kbroker.provisioning.provisioner import Provisioner
 from kbroker.provisioning.reading import SectionRefused, read_cluster
 from kbroker.testing.ownership import Existing, Ownership
+from kbroker.text.bootstrap import parse_servers
 
 T = TypeVar("T")
 

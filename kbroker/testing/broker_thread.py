@@ -13,7 +13,7 @@ from concurrent.futures import CancelledError
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from kbroker.client.isolation import READ_COMMITTED, aborted_batches, level_of
+from kbroker.client.admin.isolation import READ_COMMITTED, aborted_batches, level_of
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import Settings
 from kbroker.config.units import without_units

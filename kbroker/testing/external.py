@@ -18,9 +18,14 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar
 
-from kbroker.bootstrap import parse_servers
-from kbroker.client.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request, results_of
-from kbroker.client.isolation import level_of
+from kbroker.client.admin.isolation import level_of
+from kbroker.client.consuming.fetch_results import (
+    FetchPosition,
+    FetchResult,
+    Outcome,
+    fetch_request,
+    results_of,
+)
 from kbroker.config.units import without_units
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import host_port
@@ -50,6 +55,7 @@ from kbroker.testing.text import (
     config_text,
     raise_if_refused,
 )
+from kbroker.text.bootstrap import parse_servers
 
 if TYPE_CHECKING:
     import ssl
@@ -356,13 +362,13 @@ class ExternalBroker(Contents):
         return list(self._created.left_behind)
 
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
-        from kbroker.client import admin  # imported lazily, because it loads asyncio
+        from kbroker.client.admin import topics_and_configs  # imported lazily, because it loads asyncio
         from kbroker.protocol.messages.configs import IncrementalAlterConfigsRequest
 
         texts = without_units({name: text for name, text in config.items() if text is not None})
         config = {name: texts.get(name) for name in config}
         request = IncrementalAlterConfigsRequest(
-            resources=[admin.altered(admin.GROUP, group, config.items())]
+            resources=[topics_and_configs.altered(topics_and_configs.GROUP, group, config.items())]
         )
         raise_if_refused(self._ask_controller(request, ALTER_CONFIGS).responses[0])
         self._created.note_group_configs(group, config)

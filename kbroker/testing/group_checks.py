@@ -21,9 +21,9 @@ from contextlib import suppress
 from math import inf
 from typing import Any, NamedTuple
 
-from kbroker.client.admin import EARLIEST, LATEST
-from kbroker.client.group_kinds import SHARE, Description, Member
-from kbroker.client.isolation import READ_COMMITTED
+from kbroker.client.admin.group_kinds import SHARE, Description, Member
+from kbroker.client.admin.isolation import READ_COMMITTED
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse, PartitionReading
 from kbroker.server.recent_uses import NAME_CHARS_MAX

@@ -9,10 +9,10 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from typing import Any, Protocol, cast
 
-from kbroker.client import group_kinds
-from kbroker.client.admin import LATEST
-from kbroker.client.group_kinds import Description
-from kbroker.client.isolation import READ_COMMITTED, level_of
+from kbroker.client.admin import group_kinds
+from kbroker.client.admin.group_kinds import Description
+from kbroker.client.admin.isolation import READ_COMMITTED, level_of
+from kbroker.client.admin.topics_and_configs import LATEST
 from kbroker.cooperative import run_now
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages import offsets, share_offsets

@@ -8,7 +8,6 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from kbroker.bootstrap import parse_servers
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
 from kbroker.client.sasl import Credentials
@@ -20,6 +19,7 @@ from kbroker.registry.server import serving
 from kbroker.registry.site import Site
 from kbroker.registry.store import Store
 from kbroker.testing.messages import CALL_SECONDS_MAX
+from kbroker.text.bootstrap import parse_servers
 from kbroker.web.listening import LOOPBACK, listen
 
 if TYPE_CHECKING:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from kbroker.client import partitioners
-from kbroker.client.batch_sender import TOO_LARGE
-from kbroker.client.producer import ACKS_ALL, BATCH_BYTES
+from kbroker.client.producing import partitioners
+from kbroker.client.producing.batch_sender import TOO_LARGE
+from kbroker.client.producing.producer import ACKS_ALL, BATCH_BYTES
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,

@@ -19,7 +19,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from kbroker.client import acls, users
+from kbroker.client.admin import acls, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.config.client_files import ClientAccess

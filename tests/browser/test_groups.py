@@ -88,7 +88,7 @@ def test_the_overview_leads_from_a_stuck_group_to_its_record_and_then_drops_the_
     servers, group = peer.plain.servers, f"blocked {MARKUP}"
     send(b"read", b"poison", timestamp=int(1000 * (time.time() - 600)))
     commit(servers, group, topic, 1)
-    limits = PATIENT | {"client.standing:STUCK_SECONDS": 1, "console.attention:REUSE_SECONDS": 0}
+    limits = PATIENT | {"client.progress.group_status:STUCK_SECONDS": 1, "console.attention:REUSE_SECONDS": 0}
     options = {"bootstrap.servers": servers, "group.id": group, "enable.auto.commit": False}
     with closing(Consumer(options)) as consumer, console(servers, limits=limits) as running:
         consumer.subscribe([topic])

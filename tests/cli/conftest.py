@@ -19,7 +19,8 @@ from kbroker.children.ports import reserve_port
 from kbroker.cli import main
 from kbroker.cli import produce as produce_module
 from kbroker.cli.diagnosis import probe
-from kbroker.client import cluster, connection, consequences, deletions
+from kbroker.client import cluster, connection
+from kbroker.client.preview import consequences, deletions
 from kbroker.observe import logs
 from kbroker.testing import Broker
 from tests.support.acls import PASSWORD

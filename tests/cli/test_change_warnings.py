@@ -10,9 +10,10 @@ from typing import NamedTuple
 
 import pytest
 
-from kbroker.cli import questions
-from kbroker.client import admin, consequences, groups
+from kbroker.cli.terminal import questions
+from kbroker.client.admin import groups, topics_and_configs
 from kbroker.client.errors import Disconnected
+from kbroker.client.preview import consequences
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER
@@ -215,7 +216,7 @@ def test_a_failed_lookup_neither_blocks_a_change_nor_hides_a_loss(
     name = create(CASES["other dead-letter topic"])
     with monkeypatch.context() as failing:
         failing.setattr(consequences, "GROUP_LOOKUP_SECONDS", 0.01)
-        failing.setattr(admin, "describe_configs", fail)
+        failing.setattr(topics_and_configs, "describe_configs", fail)
         failing.setattr(groups, "describe_group", fail)
 
         done = cli("config", "set", "group", name, f"{DEAD_LETTER_TOPIC}={topic}")

@@ -7,8 +7,8 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from confluent_kafka import Producer
 
-from kbroker.client import quota_proposals
 from kbroker.client.connection import Connection
+from kbroker.client.monitoring import quota_proposals
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.protocol.messages.own import DescribeClientsRequest

@@ -1,4 +1,4 @@
-"""`kbroker consume` with filters. tests/client/test_record_filters.py has the details of each filter."""
+"""`kbroker consume` with filters. tests/client/search/test_record_filters.py has the details of each filter."""
 
 import gzip
 import json

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from kbroker.cli import reading
-from kbroker.client import consumer
+from kbroker.cli.records import reading
+from kbroker.client.consuming import consumer
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 from tests.support.mirrors import begin, transactional

@@ -4,8 +4,10 @@ import re
 
 import pytest
 
-from kbroker.cli import common, questions
-from kbroker.client import admin, deletions
+from kbroker.cli import common
+from kbroker.cli.terminal import questions
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.preview import deletions
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.testing import Broker
 from tests.support.console import commit
@@ -136,12 +138,12 @@ def test_records_of_a_compacted_topic_that_also_deletes_can_be_deleted(cli, brok
 def test_a_topic_with_one_partition_that_cannot_be_counted_is_not_taken_for_empty(
     cli, broker, prompts, monkeypatch
 ):
-    async def without_one(*arguments, known_ranges=admin.known_ranges):
+    async def without_one(*arguments, known_ranges=topics_and_configs.known_ranges):
         return {at: some for at, some in (await known_ranges(*arguments)).items() if at != ("uncounted", 1)}
 
     for topic in "counted", "uncounted":
         broker.produce(broker.create_topic(topic, 2), "a", partition=1)
-    monkeypatch.setattr(admin, "known_ranges", without_one)
+    monkeypatch.setattr(topics_and_configs, "known_ranges", without_one)
 
     assert [
         "warning: topic counted: about 1 record will be deleted with it",

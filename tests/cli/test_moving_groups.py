@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
 from kbroker.client.errors import TooOld
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER
@@ -81,7 +81,7 @@ def test_a_cluster_that_cannot_list_configured_groups_gives_those_that_exist(cli
     cli("topic", "create", "t")
     cli("produce", "t", stdin=b"a\n")
     cli("group", "reset-offsets", "active", "--topic", "t", "--to", "beginning", "--execute")
-    monkeypatch.setattr(admin, "configured_groups", too_old)
+    monkeypatch.setattr(topics_and_configs, "configured_groups", too_old)
 
     assert {"active": COMMITTED} == exported(cli)
     assert "only the groups that exist now" in cli("export").err

@@ -29,8 +29,8 @@ def store(broker, command):
 @pytest.fixture
 def older(monkeypatch):
     """Make the tools take the broker for a Kafka version that ignores networks."""
-    monkeypatch.setattr("kbroker.client.acls.OWN_FEATURE", "unknown")
-    monkeypatch.setattr("kbroker.client.acls.KAFKA_MATCHES_FROM", 1000)
+    monkeypatch.setattr("kbroker.client.admin.acls.OWN_FEATURE", "unknown")
+    monkeypatch.setattr("kbroker.client.admin.acls.KAFKA_MATCHES_FROM", 1000)
 
 
 def test_a_network_is_allowed_denied_and_removed_in_any_spelling(cli):

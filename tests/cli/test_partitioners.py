@@ -5,8 +5,8 @@ import json
 import pytest
 from confluent_kafka import Producer
 
-from kbroker.client import newest_keys
-from kbroker.client.partitioners import partition_of
+from kbroker.client.producing import newest_keys
+from kbroker.client.producing.partitioners import partition_of
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 

@@ -43,7 +43,7 @@ def test_resuming_after_a_malformed_line_in_the_middle_of_a_chunk_stores_each_li
     cli, broker, monkeypatch
 ):
     monkeypatch.setattr("kbroker.cli.records.lines.CHUNK_BYTES", 100)
-    monkeypatch.setattr("kbroker.client.producer.BODY_BYTES_WANTED", 0)  # no chunks are joined
+    monkeypatch.setattr("kbroker.client.producing.producer.BODY_BYTES_WANTED", 0)  # no chunks are joined
     lines = [b"%04d:%04d\n" % (number, number) for number in range(1, 41)]
 
     failed = cli(

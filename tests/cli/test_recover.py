@@ -14,9 +14,10 @@ import pytest
 from click.testing import CliRunner
 from confluent_kafka import Producer
 
-from kbroker.cli import common, main, questions
-from kbroker.cli.questions import Caller
-from kbroker.client import controller_search
+from kbroker.cli import common, main
+from kbroker.cli.terminal import questions
+from kbroker.cli.terminal.questions import Caller
+from kbroker.client.admin import controller_search
 from kbroker.testing import Broker, Cluster
 from tests.support.mirrors import commit, run, values
 from tests.support.owners import NOBODY, give_away, needs_root, owners_and_modes

@@ -1,4 +1,7 @@
-"""A change of configs that deletes records says how many, and configs take units. test_asking.py has the terminal."""
+"""A change of configs that deletes records says how many, and configs take units.
+
+terminal/test_asking.py has the terminal.
+"""
 
 import json
 import re
@@ -7,8 +10,8 @@ import time
 
 import pytest
 
-from kbroker.client import retention
-from kbroker.client.log_dirs import DiskUse
+from kbroker.client.admin.log_dirs import DiskUse
+from kbroker.client.preview import retention
 from kbroker.testing import Broker
 from tests.cli.conftest import on_terminal
 from tests.support.acls import AUTHORIZER

@@ -14,12 +14,13 @@ from typing import NamedTuple
 import click
 import pytest
 
-from kbroker.cli import common, kafka_tools, main, questions
-from kbroker.client import groups, share_offsets
+from kbroker.cli import common, kafka_tools, main
+from kbroker.cli.terminal import questions
+from kbroker.client.admin import groups, share_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
+from kbroker.client.producing.transactional_producer import TransactionalProducer
 from kbroker.client.tasks import all_of
-from kbroker.client.transactional_producer import TransactionalProducer
 from kbroker.mirror import following, promotion
 from kbroker.protocol.records import record
 from kbroker.testing import Broker, SchemaRegistry

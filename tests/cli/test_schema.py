@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from kbroker.cli.arguments import complete_subjects
-from kbroker.cli.registry_option import required_registry
+from kbroker.cli.connecting.registry_option import required_registry
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
 from kbroker.client.settings import ClientSettings

@@ -8,8 +8,9 @@ import pytest
 from click.testing import CliRunner
 
 from kbroker import __version__, is_compiled
-from kbroker.cli import main, process
+from kbroker.cli import main
 from kbroker.cli import start as start_module
+from kbroker.cli.serving import process
 from kbroker.errors import StartError, StartOption
 from kbroker.observe import logs
 

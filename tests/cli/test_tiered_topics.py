@@ -15,7 +15,7 @@ from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.bucket.restore.points import time_text
 from kbroker.bucket.store import BucketUnavailable
 from kbroker.cli.restore import target
-from kbroker.client.admin import offsets_at
+from kbroker.client.admin.topics_and_configs import offsets_at
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.cluster import snapshot

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from kbroker.cli import questions
+from kbroker.cli.terminal import questions
 from kbroker.testing import Broker, Cluster
 
 pytestmark = pytest.mark.slow

@@ -9,10 +9,10 @@ import click
 import pytest
 
 from kbroker.bucket.folder import FolderBucket
-from kbroker.client import consumer
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
-from kbroker.client.tier_health import differing_urls
+from kbroker.client.consuming import consumer
+from kbroker.client.monitoring.tier_health import differing_urls
 from kbroker.protocol.messages.own import DescribeBackupResponse
 from tests.support.console import Visitor, console
 from tests.support.inside import Broker

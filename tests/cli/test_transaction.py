@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from confluent_kafka import KafkaException, Producer
 
-from kbroker.cli import common, kafka_tools, questions
-from kbroker.client import open_transactions
+from kbroker.cli import common, kafka_tools
+from kbroker.cli.terminal import questions
+from kbroker.client.monitoring import open_transactions
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S, Done, on_terminal
 from tests.support.acls import AUTHORIZER
@@ -215,7 +216,7 @@ def test_group_describe_names_the_transaction_that_readers_wait_for(
 def test_group_describe_tells_a_hanging_transaction(
     cli: Cli, hanging: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kbroker.cli.reading.TRANSACTION_SECONDS_MAX", 0)
+    monkeypatch.setattr("kbroker.cli.records.reading.TRANSACTION_SECONDS_MAX", 0)
     there = ("-b", hanging.bootstrap_servers)
     cli("consume", "orders", "-e", "--group", "billing", "--isolation", "read_committed", *there)
 

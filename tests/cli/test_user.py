@@ -10,7 +10,8 @@ from base64 import b64decode
 import pytest
 
 from kbroker.cli import kafka_tools
-from kbroker.client import connection, users
+from kbroker.client import connection
+from kbroker.client.admin import users
 from kbroker.client.errors import LoginRefused
 from kbroker.client.sasl import Credentials
 from kbroker.config import TlsOptions

@@ -17,7 +17,7 @@ from kbroker.client.decoding.formats import UNPACKED_BYTES_MAX
 from kbroker.client.decoding.internal_topics import TOPICS
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.client.record_filters import ByExpression, ByText
+from kbroker.client.search.record_filters import ByExpression, ByText
 from kbroker.protocol.records import Record, encode_records
 from tests.support.encoded import damaged, documents, encoded, seeded
 from tests.support.serialized import JAVA

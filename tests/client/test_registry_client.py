@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 import trustme
 
-from kbroker.cli.fixes import say
+from kbroker.cli.advice.fixes import say
 from kbroker.client.decoding.decoded import Form
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.records import RecordDecoder

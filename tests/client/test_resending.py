@@ -1,12 +1,12 @@
-"""Which failed record a dead letter refers to, and whether it was resent. tests/cli/test_resend.py has whole runs."""
+"""Which failed record a dead letter refers to, and whether it was resent. tests/cli/group/test_resend.py has whole runs."""
 
 import pytest
 
-from kbroker.client.browsing import Entry
-from kbroker.client.dead_letters import Letter, Original
-from kbroker.client.log_reader import Kind
+from kbroker.client.consuming.log_reader import Kind
+from kbroker.client.progress.dead_letters import Letter, Original
 from kbroker.client.resending.jobs import Choice, Judge, Outcome, Stub
 from kbroker.client.resending.receipts import Key, Sending, digest_of
+from kbroker.client.search.browsing import Entry
 from kbroker.protocol.record import Record
 from kbroker.protocol.records import build_batch, record, split_batches
 

@@ -5,10 +5,12 @@ import socket
 
 import pytest
 
-from kbroker.client import admin, connection, groups, lag
+from kbroker.client import connection
+from kbroker.client.admin import groups, topics_and_configs
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.errors import GivenUp
+from kbroker.client.progress import lag
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
 from kbroker.testing import Broker, FaultyBroker
@@ -82,8 +84,8 @@ async def test_offsets_come_from_the_new_leader_when_the_known_one_is_silent(add
         cluster.brokers[7], cluster.short_wait_seconds = Address(*hung.getsockname()), 0.3
         cluster._leaders["t", 0] = 7
 
-        assert {("t", 0): 0, ("t", 1): 0} == await admin.known_offsets(
-            cluster, [("t", 0), ("t", 1)], admin.LATEST
+        assert {("t", 0): 0, ("t", 1): 0} == await topics_and_configs.known_offsets(
+            cluster, [("t", 0), ("t", 1)], topics_and_configs.LATEST
         )
 
 
@@ -102,7 +104,9 @@ async def test_a_partition_that_does_not_tell_its_end_is_left_out(address, monke
         await cluster.broker(0)
         cluster.short_wait_seconds = 0.3
 
-        assert {("t", 1): 0} == await admin.known_offsets(cluster, [("t", 0), ("t", 1)], admin.LATEST)
+        assert {("t", 1): 0} == await topics_and_configs.known_offsets(
+            cluster, [("t", 0), ("t", 1)], topics_and_configs.LATEST
+        )
 
 
 async def test_a_group_that_is_refused_or_never_loaded_leaves_the_lags_of_the_others():

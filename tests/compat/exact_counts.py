@@ -12,7 +12,7 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 
-from kbroker.client import groups
+from kbroker.client.admin import groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.testing import ExternalBroker

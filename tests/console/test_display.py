@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.client.rates import LeaderLog, Sample
+from kbroker.client.monitoring.rates import LeaderLog, Sample
 from kbroker.console import record_display
 from kbroker.console.display import address, duration, moment
 from kbroker.console.record_display import SHOWN_BYTES_MAX

@@ -1,4 +1,4 @@
-"""The form that sends failed jobs again. tests/cli/test_resend.py has the rules, which it shares with the command."""
+"""The form that sends failed jobs again. tests/cli/group/test_resend.py has the rules, which it shares with the command."""
 
 import html
 import re

@@ -393,7 +393,7 @@ def test_a_failed_send_counts_the_batches_that_were_under_way_to_other_partition
         producer.produce(source, bytes(size), partition=partition, timestamp=NEW_YEAR_MS + time_ms)
     assert 0 == producer.flush(LIMIT_S)
 
-    limits = PATIENT | {"client.producer:QUEUED_BYTES_MAX": 3_000_000}
+    limits = PATIENT | {"client.producing.producer:QUEUED_BYTES_MAX": 3_000_000}
     with console(broker.bootstrap_servers, limits=limits) as running:
         visitor = Visitor.with_link(running.link)
         preview = visitor.get(f"/topics/{source}/send")

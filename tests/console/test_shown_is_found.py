@@ -7,11 +7,11 @@ from random import Random
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kbroker.client.bodies import body_of
 from kbroker.client.decoding.decoded import visible
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.client.record_filters import ByShownKey, ByText
+from kbroker.client.producing.bodies import body_of
+from kbroker.client.search.record_filters import ByShownKey, ByText
 from kbroker.console.record_display import beginnings, headers, shown
 from kbroker.protocol.record import Record
 from tests.support.encoded import damaged, encoded, seeded, texts

@@ -13,7 +13,7 @@ import pytest
 from bench import client, machine, secured
 from bench.brokers import make_certificate
 from bench.logins import log_in
-from kbroker.cli.process import raise_descriptor_limit
+from kbroker.cli.serving.process import raise_descriptor_limit
 from kbroker.security.sasl.scram import SHA_512
 
 pytestmark = [pytest.mark.faults, pytest.mark.long, pytest.mark.timeout(400)]

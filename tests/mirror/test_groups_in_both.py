@@ -7,7 +7,7 @@ import shlex
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
 from kbroker.client.resending.receipts import topic_of
 from kbroker.mirror import marks
 from kbroker.protocol.messages.configs import AlterConfigsRequest, AlterConfigsResource
@@ -379,7 +379,7 @@ def test_tools_that_copy_or_replace_configs_neither_see_nor_drop_the_record(old,
     promote_at(old, mirror, 2)
     assert "kbroker.mirror" not in run(new, "export").stdout + run(new, "topic", "describe", "t").stdout
     with RawClient(address_of(new.bootstrap_servers)) as client:
-        resource = AlterConfigsResource(resource_type=admin.TOPIC, resource_name="t")
+        resource = AlterConfigsResource(resource_type=topics_and_configs.TOPIC, resource_name="t")
         assert 0 == client.ask(AlterConfigsRequest(resources=[resource]), 2).responses[0].error_code
     go_on(new, 8)
     commit(old, "g", 3)

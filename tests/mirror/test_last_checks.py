@@ -6,7 +6,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from kbroker.cli import common, questions
+from kbroker.cli import common
+from kbroker.cli.terminal import questions
 from kbroker.client import tasks
 from kbroker.client.errors import ClientError
 from kbroker.mirror import following, marks, promotion, side

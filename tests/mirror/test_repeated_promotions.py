@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
 from kbroker.client.errors import ClientError
 from kbroker.config.topic_state import MIRROR_GROUPS
 from kbroker.mirror import marks, promotion_record
@@ -133,7 +133,7 @@ def test_a_record_that_may_lack_the_name_only_warns(old, new, mirror, monkeypatc
 def test_a_first_promotion_that_has_opened_only_some_topics_is_finished_without_a_choice(
     old, mirror, monkeypatch
 ):
-    async def fail_to_open(cluster, changes, alter=admin.alter_topics):
+    async def fail_to_open(cluster, changes, alter=topics_and_configs.alter_topics):
         if MIRROR_GROUPS in changes.get("u", ()):
             raise ClientError("interrupted")
         await alter(cluster, changes)
@@ -143,7 +143,7 @@ def test_a_first_promotion_that_has_opened_only_some_topics_is_finished_without_
     commit(old, "g", 1)
     with monkeypatch.context() as patched:
         patched.setattr(marks, "TOPICS_PER_REQUEST", 1)
-        patched.setattr(admin, "alter_topics", fail_to_open)
+        patched.setattr(topics_and_configs, "alter_topics", fail_to_open)
         mirror("promote", code=1)
 
     assert {"t": "promoted", "u": "closing"} == states(mirror)

@@ -7,7 +7,7 @@ import shutil
 import pytest
 from confluent_kafka import Producer
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
 from kbroker.client.errors import ClientError
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.mirror import following, history, marks, promotion, written_offsets
@@ -447,7 +447,7 @@ def test_the_status_fails_like_a_second_promotion_if_groups_cannot_be_checked(ol
 
 
 def test_a_denied_topic_does_not_keep_later_ones_from_recording_a_promotion(old, new, mirror, monkeypatch):
-    async def deny(cluster, changes, alter=admin.alter_topics):
+    async def deny(cluster, changes, alter=topics_and_configs.alter_topics):
         if "denied" in changes:
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         await alter(cluster, changes)
@@ -457,7 +457,7 @@ def test_a_denied_topic_does_not_keep_later_ones_from_recording_a_promotion(old,
     commit(old, "g", 1)
     mirror("promote", "--exclude", "results")
     monkeypatch.setattr(marks, "TOPICS_PER_REQUEST", 1)
-    monkeypatch.setattr(admin, "alter_topics", deny)
+    monkeypatch.setattr(topics_and_configs, "alter_topics", deny)
 
     assert "not all promoted topics have a record" in mirror("promote", "--topic", "results").stderr
     new.delete_topic("results")

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kbroker.client.batches import Damaged, body_of, records_and_damage, records_of, values_of
+from kbroker.client.consuming.batches import Damaged, body_of, records_and_damage, records_of, values_of
 from kbroker.coordination import record_building
 from kbroker.coordination.newest_records import KeyRules, NewestRecords
 from kbroker.coordination.plain_batches import take_plain

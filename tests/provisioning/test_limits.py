@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from kbroker.client.unknown_names import _shortened
+from kbroker.client.preview.unknown_names import _shortened
 from kbroker.provisioning import budget, document
 from kbroker.provisioning.definitions import Definitions, WrongDefinition
 from kbroker.provisioning.files import Files, Source

@@ -2,9 +2,9 @@
 
 import pytest
 
-from kbroker.path_lists import paths_in
 from kbroker.provisioning.definitions import Group, Quota, Topic, WrongDefinition
 from kbroker.provisioning.files import Files
+from kbroker.text.path_lists import paths_in
 
 BASE = """\
 prefixes: [shop.]

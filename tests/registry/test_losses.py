@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from kbroker.registry import changes, replay, store, upkeep
 from kbroker.registry.errors import Refusal
@@ -37,11 +37,15 @@ async def start(broker):
 
 async def configure(instance, **configs):
     setting = {name.replace("_", "."): str(value) for name, value in configs.items()}
-    await admin.alter_configs(instance.cluster, admin.TOPIC, TOPIC, setting=setting, deleting=())
+    await topics_and_configs.alter_configs(
+        instance.cluster, topics_and_configs.TOPIC, TOPIC, setting=setting, deleting=()
+    )
 
 
 async def config_of(instance, name):
-    [config] = await admin.describe_configs(instance.cluster, admin.TOPIC, TOPIC, [name])
+    [config] = await topics_and_configs.describe_configs(
+        instance.cluster, topics_and_configs.TOPIC, TOPIC, [name]
+    )
     return config.value
 
 

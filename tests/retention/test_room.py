@@ -2,7 +2,7 @@
 
 import pytest
 
-from kbroker.client import replicas
+from kbroker.client.admin import replicas
 from kbroker.cluster import commands as c
 from kbroker.cluster.moves.layout import Aims
 from kbroker.cluster.moves.outlook import outlook_of

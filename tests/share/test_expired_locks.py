@@ -1,6 +1,6 @@
 """The counts of expired locks: at one broker, and added up over several."""
 
-from kbroker.client.retries import summed
+from kbroker.client.admin.share_retries import summed
 from kbroker.model import TopicPartition
 from kbroker.protocol.messages.own import PartitionExpiredLocks
 from kbroker.share import recent_counts

@@ -11,7 +11,7 @@ from kbroker.bucket.store import BucketRefused
 from kbroker.cluster import snapshot
 from kbroker.config.topic_state import RESTORE_SOURCE
 from kbroker.errors import ErrorCode, StartError
-from kbroker.sizes import size_text
+from kbroker.text.sizes import size_text
 from tests.sim.backups import RARELY, SWEEPING, ask, swept, write
 from tests.sim.borrowing import SECOND, THIRD, copied, hold_copies, restart, restore, values_of
 from tests.sim.tiered import archive_of, numbered, offloaded, partition_of, store_of, tiered

@@ -24,8 +24,8 @@ LIMIT_S = 60
 KBROKER = [sys.executable, "-P", "-m", "kbroker"]
 # After these times a page goes without a part, or fails. A loaded machine must not decide what a test sees.
 PATIENT = {
-    "client.deletions:LOOKUP_SECONDS": 15,
-    "client.standing:LOOKUP_SECONDS": 15,
+    "client.preview.deletions:LOOKUP_SECONDS": 15,
+    "client.progress.group_status:LOOKUP_SECONDS": 15,
     "console.attention:CHECK_SECONDS": 30,
     "console.app:PAGE_SECONDS_MAX": 40,
     "console.clusters:CONNECT_SECONDS": 15,

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from kbroker.cli import main
-from kbroker.client import share_offsets
+from kbroker.client.admin import share_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.observe import logs

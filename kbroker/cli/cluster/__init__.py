@@ -8,7 +8,7 @@ from kbroker.cli.cluster.leaders import elect_leaders
 from kbroker.cli.cluster.losses import accept_loss, reuse_offsets
 from kbroker.cli.cluster.moves import balance, remove
 from kbroker.cli.cluster.status import status
-from kbroker.cli.help_layout import Group
+from kbroker.cli.terminal.help_layout import Group
 
 
 @click.group(commands=[status, balance, remove, elect_leaders, accept_loss, reuse_offsets], cls=Group)

@@ -6,7 +6,7 @@ import click
 
 from kbroker.cli.arguments import topics_argument
 from kbroker.cli.common import Failure, Session, remote, yes_option
-from kbroker.cli.help_layout import Command
+from kbroker.cli.terminal.help_layout import Command
 
 
 @click.command("elect-leaders", cls=Command)
@@ -30,9 +30,9 @@ async def elect_leaders(session: Session, topics: tuple[str, ...], unclean: bool
       kbroker cluster elect-leaders
       kbroker cluster elect-leaders orders --unclean
     """
-    from kbroker.cli.fixes import say
-    from kbroker.client.health import some
-    from kbroker.client.maintenance import elect
+    from kbroker.cli.advice.fixes import say
+    from kbroker.client.admin.maintenance import elect
+    from kbroker.client.monitoring.health import some
 
     async with session.cluster() as cluster:
         if unclean:

@@ -6,9 +6,9 @@ import click
 
 from kbroker.cli.arguments import topics_argument
 from kbroker.cli.common import Failure, Session, name_silent_brokers, remote, yes_option
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import printable
-from kbroker.cli.questions import is_asking
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import printable
+from kbroker.cli.terminal.questions import is_asking
 
 
 @click.command("accept-loss", cls=Command)
@@ -26,9 +26,9 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
     Examples:
       kbroker cluster accept-loss orders
     """
-    from kbroker.client import maintenance
-    from kbroker.client.health import some
-    from kbroker.client.survey import lost_partitions
+    from kbroker.client.admin import maintenance
+    from kbroker.client.admin.survey import lost_partitions
+    from kbroker.client.monitoring.health import some
 
     accepted: list[str] = []
     async with session.cluster() as cluster:
@@ -64,8 +64,8 @@ async def reuse_offsets(session: Session, topics: tuple[str, ...]) -> None:
     Examples:
       kbroker cluster reuse-offsets events
     """
-    from kbroker.client import maintenance
-    from kbroker.client.health import some
+    from kbroker.client.admin import maintenance
+    from kbroker.client.monitoring.health import some
 
     async with session.cluster() as cluster:
         await cluster.topics(topics)

@@ -13,8 +13,8 @@ import click
 
 from kbroker.cli.cluster import plans
 from kbroker.cli.common import Failure, Session, remote, yes_option
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import (
     printable,
     prints,
 )
@@ -64,8 +64,8 @@ async def balance(session: Session, dry_run: bool, cancel: bool, no_wait: bool, 
       kbroker cluster balance
     """
     from kbroker.cli.cluster.waiting import Report, wait_for_moves
-    from kbroker.client.backups import missing_url_warnings
-    from kbroker.client.moves import alter_moves, describe_moves
+    from kbroker.client.admin.backups import missing_url_warnings
+    from kbroker.client.admin.moves import alter_moves, describe_moves
 
     _check_options(dry_run=dry_run, cancel=cancel, no_wait=no_wait, timeout=timeout)
     async with session.cluster() as cluster:
@@ -121,7 +121,7 @@ async def remove(
       kbroker cluster remove 3 --cancel
     """
     from kbroker.cli.cluster.waiting import wait_for_moves
-    from kbroker.client.moves import alter_moves, describe_moves
+    from kbroker.client.admin.moves import alter_moves, describe_moves
 
     _check_options(dry_run=dry_run, cancel=cancel, no_wait=no_wait, timeout=timeout)
     brokers = sorted(set(brokers))

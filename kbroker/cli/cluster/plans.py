@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kbroker.cli.output import (
+from kbroker.cli.terminal.output import (
     JSON,
     NUMBER,
     SIZE,
@@ -16,7 +16,7 @@ from kbroker.cli.output import (
     on_terminal,
     show,
 )
-from kbroker.sizes import size_text
+from kbroker.text.sizes import size_text
 
 if TYPE_CHECKING:
     from kbroker.protocol.messages.own import DescribeMovesResponse, Obstacle

@@ -12,8 +12,8 @@ import click
 from kbroker.cli.cluster import status_tables as tables
 from kbroker.cli.cluster.plans import summary
 from kbroker.cli.common import Failure, Session, name_silent_brokers, remote
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import (
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import (
     Row,
     Table,
     heading,
@@ -49,9 +49,9 @@ async def status(session: Session) -> None:
       kbroker cluster status
       kbroker cluster status -o json
     """
-    from kbroker.client.health import Health, moves_under_way
-    from kbroker.client.survey import survey
-    from kbroker.client.tier_health import borrowing, holds, stalls, tier_health
+    from kbroker.client.admin.survey import survey
+    from kbroker.client.monitoring.health import Health, moves_under_way
+    from kbroker.client.monitoring.tier_health import borrowing, holds, stalls, tier_health
     from kbroker.config.tiering import ENCRYPTION_FIX
 
     async with session.cluster() as cluster:
@@ -142,7 +142,7 @@ def _show(document: dict[str, Any]) -> None:
 
 def _show_unhealthy(partitions: Sequence[Row]) -> None:
     """Print the unhealthy partitions. On a terminal, many partitions with the same cause are summarized in one line."""
-    from kbroker.client.health import some
+    from kbroker.client.monitoring.health import some
 
     cause_of = itemgetter("condition", "reason")
     topics_by_cause = defaultdict(list)

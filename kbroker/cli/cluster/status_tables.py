@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from kbroker.cli.output import (
+from kbroker.cli.terminal.output import (
     JSON,
     NUMBER,
     PIPE,

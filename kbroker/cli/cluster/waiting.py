@@ -10,13 +10,13 @@ from math import inf
 
 import click
 
+from kbroker.cli.advice.fixes import say
 from kbroker.cli.cluster.plans import amount, obstacle_line
 from kbroker.cli.common import Failure
-from kbroker.cli.fixes import say
-from kbroker.cli.output import printable
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin.moves import describe_moves
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Disconnected, Unreachable
-from kbroker.client.moves import describe_moves
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.own import DescribeMovesResponse
 

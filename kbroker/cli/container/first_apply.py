@@ -23,7 +23,7 @@ from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.model import host_port
 from kbroker.observe import logs
-from kbroker.path_lists import paths_in
+from kbroker.text.path_lists import paths_in
 
 logger = logs.get_logger("start")
 

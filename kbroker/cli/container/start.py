@@ -13,7 +13,7 @@ from pathlib import Path
 from kbroker.cli import start
 from kbroker.cli.container.mounts import Mount, parse_mounts
 from kbroker.cli.container.options import options_of, server_arguments, variables_of
-from kbroker.cli.predecessor import wait_for_predecessor
+from kbroker.cli.serving.predecessor import wait_for_predecessor
 from kbroker.config import Settings
 from kbroker.config.properties import parse_properties
 from kbroker.config.text import decode_text, read_small, unreadable

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kbroker.cli.diagnosis.findings import Finding, warning
-from kbroker.client import acls
+from kbroker.client.admin import acls
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import TooOld
 from kbroker.errors import KafkaError

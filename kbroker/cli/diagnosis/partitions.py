@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.client.commands import DEFAULT_CLUSTER, ClusterCommands
-from kbroker.client.health import Condition, Health, PartitionHealth, some
+from kbroker.client.monitoring.health import Condition, Health, PartitionHealth, some
 from kbroker.config.tiering import ENCRYPTION_FIX
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 _ALL_OF_THEM = "To list the partitions, run `{status}`"
 # Ordered by severity, because only the first condition that applies to any partition is reported.

@@ -12,17 +12,17 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from kbroker.bootstrap import DEFAULT_PORT
+from kbroker.cli.advice.fixes import ADD_NAME, FIXES
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
-from kbroker.cli.fixes import ADD_NAME, FIXES
-from kbroker.client import alerts
+from kbroker.client import tls_alerts
 from kbroker.client.connection import CLIENT_ID, MAY_AWAIT_VOTERS, Address, words
 from kbroker.client.errors import Cause
 from kbroker.client.options import VERIFICATION
-from kbroker.client.trust import why_not_accepted
+from kbroker.client.tls_trust import why_not_accepted
 from kbroker.errors import ProtocolError
 from kbroker.protocol.frames import decode_response, encode_request
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kbroker.text.bootstrap import DEFAULT_PORT
 
 STEP_SECONDS_MAX = 5.0
 ANSWER_BYTES_MAX = 1 << 20
@@ -206,7 +206,7 @@ def _shake_hands(
 
 
 def _why_no_tls(address: Address, error: Exception) -> tuple[str, str]:
-    alert = alerts.of(error)
+    alert = tls_alerts.of(error)
     if alert is not None:
         return f"{address} closed the TLS connection: {alert[0]}", FIXES[alert[1]]
     if isinstance(error, TimeoutError):
@@ -294,7 +294,7 @@ def _why_no_answer(
     if tls is None and _speaks_tls(address, any_tls):
         return _is_tls(address)
     reason = (getattr(error, "reason", None) or words(error)).replace("_", " ").lower()
-    alert = alerts.of(error)
+    alert = tls_alerts.of(error)
     # With TLS 1.3, a missing or rejected client certificate is reported only after the handshake, on the first read.
     if alert is not None:
         return f"{address} closed the TLS connection: {alert[0]}", FIXES[alert[1]]

@@ -9,20 +9,20 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from kbroker.cli.advice.fixes import fix_of, say
 from kbroker.cli.diagnosis.acls import check_acls
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.cli.diagnosis.partitions import check_health
 from kbroker.cli.diagnosis.probe import AddressSource, Probe, probe
 from kbroker.cli.diagnosis.strict import check_root, check_strictly
-from kbroker.cli.fixes import fix_of, say
-from kbroker.client import admin
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.survey import Survey, survey
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
-from kbroker.client.consumer import Chunk, Consumer
+from kbroker.client.consuming.consumer import Chunk, Consumer
 from kbroker.client.errors import ClientError, LoginRefused, OtherCluster, ReadOnly, code_of, error_of
-from kbroker.client.health import NO_MAJORITY_CURE, Health
+from kbroker.client.monitoring.health import NO_MAJORITY_CURE, Health
 from kbroker.client.settings import ClientSettings
-from kbroker.client.survey import Survey, survey
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,
@@ -287,7 +287,7 @@ async def _round_trip(cluster: Cluster, trip: Trip) -> AsyncIterator[Finding]:
             yield finding
     finally:
         if topic is None:
-            error = error_of((await admin.delete_topics(cluster, [name]))[0])
+            error = error_of((await topics_and_configs.delete_topics(cluster, [name]))[0])
     if topic is None:
         if error is None:
             yield ok("delete topic", name)
@@ -303,8 +303,8 @@ async def _create(cluster: Cluster, name: str, partitions: int) -> Finding:
     # With LogAppendTime, the Produce response contains the broker's time, which the clock check needs.
     configs = {"message.timestamp.type": "LogAppendTime"}
     try:
-        await admin.create_topic(
-            cluster, name, partitions=partitions, replicas=admin.DEFAULTS, configs=configs
+        await topics_and_configs.create_topic(
+            cluster, name, partitions=partitions, replicas=topics_and_configs.DEFAULTS, configs=configs
         )
     except KafkaError as error:
         cure = "see the broker's log"

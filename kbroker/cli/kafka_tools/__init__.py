@@ -13,9 +13,9 @@ from collections.abc import Sequence
 
 import click
 
-from kbroker.cli.error_layout import for_stderr
-from kbroker.cli.fixes import say
-from kbroker.cli.output import did_you_mean, printable
+from kbroker.cli.advice.fixes import say
+from kbroker.cli.terminal.error_layout import for_stderr
+from kbroker.cli.terminal.output import did_you_mean, printable
 from kbroker.client.errors import ClientError
 
 # Maps each tool's name to the module in this package that implements the tool as `main(args)`.

@@ -5,9 +5,9 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
-from kbroker.cli.fixes import say
+from kbroker.cli.advice.fixes import say
 from kbroker.cli.kafka_tools.connecting import client_parser, run
-from kbroker.cli.output import printable
+from kbroker.cli.terminal.output import printable
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Unreachable
 from kbroker.protocol.messages import APIS, OWN_KEYS_FROM

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from kbroker.cli.kafka_tools.api_versions import print_versions
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.tables import print_table
-from kbroker.cli.output import text_of
+from kbroker.cli.terminal.output import text_of
 from kbroker.client.cluster import Cluster
 
 

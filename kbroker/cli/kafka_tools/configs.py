@@ -9,12 +9,12 @@ from decimal import Decimal
 from itertools import zip_longest
 from pathlib import Path
 
-from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure, check_text
+from kbroker.cli.connecting.client_settings import load_properties
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import Parser, given, one_of, pair
-from kbroker.cli.output import printable
-from kbroker.client import admin, groups, quotas, users
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin import groups, quotas, topics_and_configs, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.tasks import each_result
 from kbroker.config.hints import with_cure
@@ -24,7 +24,11 @@ from kbroker.security.sasl import scram
 
 # RESOURCES and QUOTA_TYPES map each entity type to the value that requests use for it. --entity-type takes the plural of
 # a key.
-RESOURCES = {"topic": admin.TOPIC, "broker": admin.BROKER, "group": admin.GROUP}
+RESOURCES = {
+    "topic": topics_and_configs.TOPIC,
+    "broker": topics_and_configs.BROKER,
+    "group": topics_and_configs.GROUP,
+}
 QUOTA_TYPES = {"user": "user", "client": "client-id", "ip": "ip"}
 KINDS = (*RESOURCES, *QUOTA_TYPES)
 QUOTA_LABELS = {"user": "user-principal", "client-id": "client-id", "ip": "ip"}
@@ -136,7 +140,9 @@ async def _alter(cluster: Cluster, flags: Namespace) -> None:
     kind, name = next(iter(flags.entity.items()))
     if kind in RESOURCES:
         try:
-            await admin.alter_configs(cluster, RESOURCES[kind], name, setting=setting, deleting=deleting)
+            await topics_and_configs.alter_configs(
+                cluster, RESOURCES[kind], name, setting=setting, deleting=deleting
+            )
         except KafkaError as error:
             raise with_cure(
                 error, setting, clearing="use --delete-config {} to restore the default", takes_units=False
@@ -198,7 +204,7 @@ async def _describe_configs(cluster: Cluster, flags: Namespace) -> None:
         print(printable(f"The {kind} '{asked}' doesn't exist and doesn't have dynamic config."))
         return
     async for name, configs in each_result(
-        lambda name: admin.describe_configs(cluster, RESOURCES[kind], name),
+        lambda name: topics_and_configs.describe_configs(cluster, RESOURCES[kind], name),
         names if asked is None else [asked],
     ):
         if name == DEFAULT_ENTITY:
@@ -218,7 +224,9 @@ async def _group_names(cluster: Cluster, asked: str | None) -> list[str]:
     Listing the groups that have configs requires a cluster permission, so it is skipped if the group `asked` exists.
     """
     names = {each.group_id for each in await groups.list_all_groups(cluster)}
-    return sorted(names if asked in names else names.union(await admin.configured_groups(cluster)))
+    return sorted(
+        names if asked in names else names.union(await topics_and_configs.configured_groups(cluster))
+    )
 
 
 def _config_line(config: DescribeConfigsResourceResult) -> str:

@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
 from kbroker.cli import common
-from kbroker.cli.client_settings import load_properties
+from kbroker.cli.advice.fixes import say
 from kbroker.cli.common import Failure, Session
-from kbroker.cli.fixes import say
-from kbroker.cli.indirect_options import resolved
+from kbroker.cli.connecting.client_settings import load_properties
+from kbroker.cli.connecting.indirect_options import resolved
 from kbroker.cli.kafka_tools.flags import Parser, warn
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Disconnected, TlsRefused, Unreachable
@@ -43,7 +43,7 @@ def client_parser(tool: str, description: str, *, config_flags: Sequence[str] = 
     )
     parser.flag("--command-config", *config_flags, type=Path, metavar="FILE", help="a client properties file")
     # Kafka's tools do not have --tls and the flags after it. They are accepted because the shared error messages in
-    # cli/fixes.py suggest them.
+    # cli/advice/fixes.py suggest them.
     parser.switch("--tls", help="connect with TLS")
     parser.flag("--ca", type=Path, metavar="FILE", help="the certificates to trust, in PEM format")
     parser.flag("--cert", type=Path, metavar="FILE", help="the client's certificate chain, in PEM format")

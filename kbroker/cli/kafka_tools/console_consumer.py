@@ -8,8 +8,8 @@ from argparse import Namespace
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure
+from kbroker.cli.connecting.client_settings import load_properties
 from kbroker.cli.kafka_tools.connecting import PAUSE_SECONDS, client_parser, client_properties, run
 from kbroker.cli.kafka_tools.flags import (
     INT64_MAX,
@@ -22,11 +22,11 @@ from kbroker.cli.kafka_tools.flags import (
     warn,
 )
 from kbroker.cli.kafka_tools.formatter import DEFAULTS, Formatter
-from kbroker.cli.reading import Reader, follow, read_as_member, record_output
-from kbroker.client.admin import Place
+from kbroker.cli.records.reading import Reader, follow, read_as_member, record_output
+from kbroker.client.admin.isolation import LEVELS
+from kbroker.client.admin.positions import BEGINNING, END, Position
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.isolation import LEVELS
-from kbroker.client.positions import BEGINNING, END, Position
 from kbroker.client.tasks import until_one_ends
 from kbroker.errors import KafkaError
 

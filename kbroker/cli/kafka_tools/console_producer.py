@@ -8,15 +8,15 @@ from argparse import Namespace
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from kbroker.cli.client_settings import load_properties
 from kbroker.cli.common import Failure
+from kbroker.cli.connecting.client_settings import load_properties
 from kbroker.cli.kafka_tools.connecting import client_parser, client_properties, run
 from kbroker.cli.kafka_tools.flags import Parser, choose, is_true, number, one_of, with_defaults
 from kbroker.cli.produce import ACKS, CODECS, chunks_of, random_turn, send_all
 from kbroker.cli.records.sources import now_ms, send_records
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import BadLine
-from kbroker.client.producer import Producer
+from kbroker.client.producing.producer import Producer
 from kbroker.protocol import compression
 from kbroker.protocol.records import Record
 

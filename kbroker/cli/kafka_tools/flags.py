@@ -14,7 +14,7 @@ from typing import Any, NoReturn, TypeVar
 
 from kbroker import __version__
 from kbroker.cli.common import Failure, check_text
-from kbroker.cli.output import did_you_mean, printable
+from kbroker.cli.terminal.output import did_you_mean, printable
 
 T = TypeVar("T")
 

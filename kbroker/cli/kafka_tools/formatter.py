@@ -8,8 +8,8 @@ from typing import BinaryIO
 from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.flags import choose, is_true, with_defaults
 from kbroker.cli.records.sinks import shown
-from kbroker.client.admin import Place
-from kbroker.client.batches import body_of, records_of
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.consuming.batches import body_of, records_of
 from kbroker.protocol.records import Record, RecordBatch
 
 _PACKAGE = "org.apache.kafka.common.serialization."

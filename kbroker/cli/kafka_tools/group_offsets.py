@@ -10,19 +10,19 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kbroker.cli.client_settings import read_file
+from kbroker.cli.advice.fixes import say
 from kbroker.cli.common import Failure
-from kbroker.cli.fixes import say
-from kbroker.cli.group_offsets import notices_of_moved_offsets, requested_partitions
+from kbroker.cli.connecting.client_settings import read_file
+from kbroker.cli.group.offset_changes import notices_of_moved_offsets, requested_partitions
 from kbroker.cli.kafka_tools.flags import INT64_MAX, Parser, number, one_of, warn
 from kbroker.cli.kafka_tools.tables import print_table
-from kbroker.cli.output import printable
 from kbroker.cli.records.sources import now_ms
-from kbroker.client import groups, position_text
-from kbroker.client.admin import Place
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin import groups, position_text
+from kbroker.client.admin.positions import BEGINNING, END, Position, offsets_of, within_logs
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.positions import BEGINNING, END, Position, offsets_of, within_logs
-from kbroker.client.resets import NothingCommitted, obstacle_to_reset, shifted
+from kbroker.client.progress.resets import NothingCommitted, obstacle_to_reset, shifted
 from kbroker.client.tasks import each_result
 from kbroker.config.text import decode_text
 

@@ -9,7 +9,7 @@ from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import choose, given, one_of
 from kbroker.cli.kafka_tools.tables import print_table
-from kbroker.client import groups
+from kbroker.client.admin import groups
 from kbroker.client.cluster import Cluster
 
 TYPES = {name: name for name in ("classic", "consumer", "share", "streams")}

@@ -8,8 +8,8 @@ from __future__ import annotations
 from argparse import Namespace
 from collections.abc import Sequence
 
+from kbroker.cli.advice.fixes import say
 from kbroker.cli.common import Failure
-from kbroker.cli.fixes import say
 from kbroker.cli.kafka_tools import group_offsets
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.consumer_groups import (
@@ -21,10 +21,10 @@ from kbroker.cli.kafka_tools.consumer_groups import (
 )
 from kbroker.cli.kafka_tools.flags import Parser, choose, number, one_of, warn
 from kbroker.cli.kafka_tools.tables import print_table
-from kbroker.cli.output import printable
-from kbroker.client import groups, share_offsets
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin import groups, share_offsets
+from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.cluster import Cluster
-from kbroker.client.group_kinds import SHARE, Description
 from kbroker.client.tasks import each_result, in_portions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.groups import ListedGroup

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from kbroker.cli.output import text_of
+from kbroker.cli.terminal.output import text_of
 
 
 def print_table(columns: Mapping[str, int], rows: Sequence[Mapping[str, object]]) -> None:

@@ -9,16 +9,16 @@ from collections.abc import Iterable, Sequence
 from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.connecting import client_parser, run
 from kbroker.cli.kafka_tools.flags import INT16_MAX, INT64_MAX, Parser, given, number, one_of
-from kbroker.cli.output import printable
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin.transactions import describe_transaction, fence, list_transactions
 from kbroker.client.cluster import Cluster
-from kbroker.client.open_transactions import (
+from kbroker.client.monitoring.open_transactions import (
     Status,
     open_at,
     open_transactions,
     producers_of,
     write_abort_marker,
 )
-from kbroker.client.transactions import describe_transaction, fence, list_transactions
 
 MINUTE_MS = 60_000
 SILENT_MINUTES = 15  # Kafka's default transaction.max.timeout.ms

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kbroker.cli.common import F, Session, remote, yes_option
-from kbroker.cli.help_layout import Group
 from kbroker.cli.mirror.tables import DRY_RUN, STATES, TORN
-from kbroker.cli.output import printable, prints
-from kbroker.times import parse_time
+from kbroker.cli.terminal.help_layout import Group
+from kbroker.cli.terminal.output import printable, prints
+from kbroker.text.times import parse_time
 
 if TYPE_CHECKING:
     from kbroker.mirror.reports import Report

@@ -17,18 +17,17 @@ from pathlib import Path
 
 import click
 
-from kbroker.bootstrap import parse_servers
-from kbroker.cli.client_settings import (
+from kbroker.cli.common import Failure, Session
+from kbroker.cli.connecting.client_settings import (
     BOOTSTRAP,
     LIBRDKAFKA_BOOTSTRAP,
     load_properties,
     reach,
     reach_by_profile,
 )
-from kbroker.cli.common import Failure, Session
-from kbroker.cli.output import printable
-from kbroker.cli.profiles import Choice, Profiles
-from kbroker.client import admin
+from kbroker.cli.connecting.profiles import Choice, Profiles
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin import topics_and_configs
 from kbroker.client.connection import CLIENT_ID as CLI_CLIENT_ID
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.settings import ClientSettings
@@ -39,6 +38,7 @@ from kbroker.mirror.side import SOURCE, TARGET, Side, SideError, errors_of
 from kbroker.mirror.topic_sync import TopicSync, check_source, check_target
 from kbroker.net.loop import LoopClock
 from kbroker.observe import logs
+from kbroker.text.bootstrap import parse_servers
 
 CLIENT_ID = "kbroker-mirror"
 # The properties to check in the --from file, for each cause of a failed connection to the source. The usual error
@@ -113,7 +113,7 @@ async def mirror_of(
                 source,
                 target,
                 selection,
-                replicas=replicas or admin.DEFAULTS,
+                replicas=replicas or topics_and_configs.DEFAULTS,
                 detail=detail,
             )
             yield Mirror(

@@ -12,12 +12,12 @@ import click
 
 from kbroker.cli.common import Failure, Session
 from kbroker.cli.mirror.tables import DRY_RUN, STATES, TORN
-from kbroker.cli.output import (
+from kbroker.cli.terminal.output import (
     Row,
     printable,
     show,
 )
-from kbroker.cli.progress import Progress
+from kbroker.cli.terminal.progress import Progress
 from kbroker.config.topic_state import TopicState
 from kbroker.mirror.assessment import Assessment
 from kbroker.mirror.following import Mirror
@@ -26,7 +26,7 @@ from kbroker.mirror.promotion import Promotion, Torn
 from kbroker.mirror.reports import FAILING, PROMOTED, UNDECIDED, GroupReport, Report, TopicReport
 from kbroker.mirror.selection import KEEP_GROUP, REWIND_GROUP, option_for
 from kbroker.observe import logs
-from kbroker.sizes import counted, size_text
+from kbroker.text.sizes import counted, size_text
 
 BAR_SECONDS, LINE_SECONDS = 0.5, 10.0  # the update intervals of the progress bar and the progress log
 

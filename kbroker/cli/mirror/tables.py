@@ -5,7 +5,7 @@ They are separate from `printing`, so that --help need not import the package `k
 
 from __future__ import annotations
 
-from kbroker.cli.output import NUMBER, PIPE, PROSE, SECONDS, TERMINAL, Column, Table, json_field
+from kbroker.cli.terminal.output import NUMBER, PIPE, PROSE, SECONDS, TERMINAL, Column, Table, json_field
 
 _TABLES = (TERMINAL, PIPE)
 

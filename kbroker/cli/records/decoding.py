@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kbroker.cli.fixes import say
-from kbroker.cli.output import printable
+from kbroker.cli.advice.fixes import say
 from kbroker.cli.records.sinks import Json, Sink
-from kbroker.client.admin import Place
-from kbroker.client.consumer import name_of
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.consuming.consumer import name_of
 from kbroker.client.decoding import plain
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.decoding.frames import NotFetched, with_schemas

@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Callable
 
-from kbroker.client.admin import Place
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.protocol.record import Record, name_bytes
 
 Part = Callable[[Place, Record], bytes]

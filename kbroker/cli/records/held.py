@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 
-from kbroker.client.admin import Place
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.consumer import name_of
-from kbroker.client.health import some
-from kbroker.client.open_transactions import Hold, Status
+from kbroker.client.consuming.consumer import name_of
+from kbroker.client.monitoring.health import some
+from kbroker.client.monitoring.open_transactions import Hold, Status
 
 
 def held_text(cluster: Cluster, held: Mapping[Place, Hold]) -> str:

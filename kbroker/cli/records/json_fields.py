@@ -8,8 +8,8 @@ from typing import Annotated
 
 import msgspec
 
-from kbroker.cli.output import did_you_mean
 from kbroker.cli.records import kcat_lines
+from kbroker.cli.terminal.output import did_you_mean
 
 Texts = dict[str, str | None] | list[tuple[str, str | None]]
 

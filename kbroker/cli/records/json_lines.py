@@ -23,7 +23,7 @@ from kbroker.client.decoding.decoded import SCHEMA_STEP, Origin
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import BadLine, NotEncodable
-from kbroker.client.producer import Producer
+from kbroker.client.producing.producer import Producer
 from kbroker.protocol.record import binary_name
 from kbroker.protocol.records import Headers, Record
 

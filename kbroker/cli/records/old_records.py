@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from kbroker.client.errors import BadLine
-from kbroker.sizes import counted, duration_text
+from kbroker.text.sizes import counted, duration_text
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
-    from kbroker.client.expiry import Expiry
+    from kbroker.client.preview.expiry import Expiry
 
 # Timestamps that were probably meant as seconds: as seconds they fall between 1973 and 5138, but as milliseconds
 # before April 1973. They are never converted, because copied records must keep their timestamps.
@@ -36,7 +36,7 @@ class OldRecords:
     async def admit(self, timestamps: Sequence[int], now_ms: int) -> int:
         """Return how many records may be sent, counted from the first. The timestamp -1 stands for no timestamp."""
         if not self._has_read_configs and any(0 <= each < now_ms for each in timestamps):
-            from kbroker.client.expiry import expiry_of
+            from kbroker.client.preview.expiry import expiry_of
 
             self._expiry, self._has_read_configs = await expiry_of(self._cluster, self._topic), True
         if self._expiry is not None:

@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kbroker.cli.fixes import say
-from kbroker.cli.output import printable
-from kbroker.client.admin import Place
-from kbroker.client.consumer import name_of
+from kbroker.cli.advice.fixes import say
+from kbroker.cli.terminal.output import printable
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.consuming.consumer import name_of
 from kbroker.client.decoding.names import AUTO
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
-from kbroker.client.record_search import Criteria, Search
+from kbroker.client.search.batch_filter import Criteria, Search
 from kbroker.protocol.record import Record
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 if TYPE_CHECKING:
     from kbroker.client.schemas.catalog import Catalog

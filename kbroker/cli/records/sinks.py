@@ -10,11 +10,11 @@ from typing import BinaryIO, Protocol
 
 import msgspec
 
-from kbroker.cli.output import json_text, printable
 from kbroker.cli.records.formats import parse_format
-from kbroker.client.admin import Place
-from kbroker.client.batches import body_of, records_of, values_of
-from kbroker.client.record_json import document
+from kbroker.cli.terminal.output import json_text, printable
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.consuming.batches import body_of, records_of, values_of
+from kbroker.client.consuming.record_json import document
 from kbroker.protocol.records import Record, RecordBatch
 
 

@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
-from kbroker.client.bodies import RECORDS_MAX, Body, body_of
 from kbroker.client.errors import BadLine, NotEncodable
-from kbroker.client.producer import Producer
+from kbroker.client.producing.bodies import RECORDS_MAX, Body, body_of
+from kbroker.client.producing.producer import Producer
 from kbroker.protocol.fast_records import encode_pairs, encode_values
 from kbroker.protocol.records import Headers, Record
 

@@ -10,12 +10,12 @@ import click
 from kbroker.bucket.store import Bucket
 from kbroker.cli.buckets import time_of, url_argument
 from kbroker.cli.common import Session, remote
-from kbroker.cli.help_layout import Command
-from kbroker.cli.output import (
-    prints,
-)
 from kbroker.cli.restore.gaps import GAPS
 from kbroker.cli.restore.wish import Wish
+from kbroker.cli.terminal.help_layout import Command
+from kbroker.cli.terminal.output import (
+    prints,
+)
 from kbroker.cluster.names import INTERNAL_TOPICS, check_topic_name
 from kbroker.errors import KafkaError
 from kbroker.model import uuid_of

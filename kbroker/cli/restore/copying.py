@@ -28,8 +28,8 @@ from kbroker.bucket.restore.source import Source
 from kbroker.bucket.restore.topic_archives import ArchiveReads
 from kbroker.cli.restore.wish import notice
 from kbroker.client.cluster import Cluster
+from kbroker.client.producing.topic_writer import TopicWriter
 from kbroker.client.tasks import all_of
-from kbroker.client.topic_writer import TopicWriter
 from kbroker.cluster.archive import Archive
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsResponse

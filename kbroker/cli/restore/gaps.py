@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kbroker.cli.output import NUMBER, PIPE, TERMINAL, Column, Format, Row, Table, json_field, show
+from kbroker.cli.terminal.output import NUMBER, PIPE, TERMINAL, Column, Format, Row, Table, json_field, show
 
 GAPS = Table(
     "With --allow-partial, one row for each offset range that is missing from the backup.",

@@ -12,17 +12,17 @@ from kbroker.bucket.restore import points, topic_points, topics
 from kbroker.bucket.restore.source import Source
 from kbroker.bucket.restore.topics import Life, SavedTopic
 from kbroker.bucket.store import ObjectMissing
+from kbroker.cli.advice.proposals import command_line
 from kbroker.cli.common import Failure
-from kbroker.cli.output import printable
-from kbroker.cli.progress import Progress
-from kbroker.cli.proposals import command_line
 from kbroker.cli.restore.wish import Wish, notice
+from kbroker.cli.terminal.output import printable
+from kbroker.cli.terminal.progress import Progress
 from kbroker.cluster.restored_state import configs_for_copy
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.config.tiering import DELETE_ON_DISABLE, is_tiered
 from kbroker.model import uuid_text
-from kbroker.sizes import size_text
+from kbroker.text.sizes import size_text
 
 
 class Origin(NamedTuple):

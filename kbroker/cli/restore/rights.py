@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kbroker.cli.common import Failure
-from kbroker.cli.output import printable
 from kbroker.cli.restore.wish import Wish
+from kbroker.cli.terminal.output import printable
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import TooOld, raise_error
-from kbroker.client.topic_writer import id_of
+from kbroker.client.producing.topic_writer import id_of
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.own import AcceptLossRequest, RestoreRecordsRequest, Right
 from kbroker.security.acls import Operation, Resource

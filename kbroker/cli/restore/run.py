@@ -24,8 +24,6 @@ from kbroker.bucket.restore.source import Source
 from kbroker.bucket.restore.topic_archives import WithFormerPrefixes
 from kbroker.bucket.store import Bucket, BucketError
 from kbroker.cli.common import Failure, Session
-from kbroker.cli.output import printable
-from kbroker.cli.progress import Progress
 from kbroker.cli.restore import origin as origins
 from kbroker.cli.restore import rights, tiering
 from kbroker.cli.restore import target as targets
@@ -33,19 +31,21 @@ from kbroker.cli.restore.copying import Copying
 from kbroker.cli.restore.gaps import show_gaps
 from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish, notice
-from kbroker.client import groups, share_offsets
+from kbroker.cli.terminal.output import printable
+from kbroker.cli.terminal.progress import Progress
+from kbroker.client.admin import groups, share_offsets
 from kbroker.client.cluster import Cluster
-from kbroker.client.health import some
-from kbroker.client.resets import obstacle_to_reset
+from kbroker.client.monitoring.health import some
+from kbroker.client.producing.topic_writer import TopicWriter, id_of
+from kbroker.client.progress.resets import obstacle_to_reset
 from kbroker.client.tasks import in_portions
-from kbroker.client.topic_writer import TopicWriter, id_of
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.model import TopicPartition, uuid_text
 from kbroker.net.loop import LoopClock, LoopNet
 from kbroker.net.threads import LoopThreads
 from kbroker.protocol.messages.own import RestoreRecordsResponse
-from kbroker.sizes import size_text
+from kbroker.text.sizes import size_text
 from kbroker.turn import Turn
 
 LINE_SECONDS = 5.0  # the interval between progress lines when stderr is not a terminal

@@ -13,10 +13,10 @@ from dataclasses import replace
 from kbroker.cli.common import Failure
 from kbroker.cli.restore.origin import Origin
 from kbroker.cli.restore.wish import Wish
-from kbroker.client.backups import lacks_bucket
+from kbroker.client.admin.backups import lacks_bucket
 from kbroker.client.cluster import Cluster
 from kbroker.config.tiering import COPY_DISABLE, REMOTE_STORAGE_ENABLE, is_tiered
-from kbroker.sizes import size_text
+from kbroker.text.sizes import size_text
 
 
 def at_creation(configs: Mapping[str, str]) -> dict[str, str]:

@@ -8,7 +8,7 @@ from uuid import UUID
 import click
 
 from kbroker.bucket.restore.points import time_text
-from kbroker.cli.output import printable
+from kbroker.cli.terminal.output import printable
 from kbroker.client.commands import ClusterCommands
 from kbroker.model import uuid_text
 

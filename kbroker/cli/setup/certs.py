@@ -10,17 +10,6 @@ import click
 
 from kbroker.cli import GivenPath
 from kbroker.cli.common import Failure, confirm, output_option, stdout_written, yes_option
-from kbroker.cli.output import (
-    PROSE,
-    Column,
-    Format,
-    Table,
-    json_field,
-    printable,
-    prints,
-    show,
-)
-from kbroker.cli.questions import Question
 from kbroker.cli.setup.inspection import USABLE, describe
 from kbroker.cli.setup.store import (
     AUTHORITY,
@@ -30,6 +19,17 @@ from kbroker.cli.setup.store import (
     opened,
     revocation_lists,
 )
+from kbroker.cli.terminal.output import (
+    PROSE,
+    Column,
+    Format,
+    Table,
+    json_field,
+    printable,
+    prints,
+    show,
+)
+from kbroker.cli.terminal.questions import Question
 from kbroker.security.authority import AUTHORITY_DAYS, CERTIFICATE_DAYS, alternative_name, broker_name
 
 # A client's name is used as a file name, as the certificate's common name (at most 64 characters) and in a

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from kbroker.cli.common import Failure
-from kbroker.cli.output import printable
+from kbroker.cli.terminal.output import printable
 from kbroker.config.text import read_small
 from kbroker.errors import StartError
 from kbroker.security.certificates import plain_pem

@@ -12,10 +12,10 @@ from pathlib import Path
 import click
 
 from kbroker.cli import GivenPath
-from kbroker.cli.client_settings import load_properties
+from kbroker.cli.advice.proposals import command_line
 from kbroker.cli.common import Failure, agrees, local
-from kbroker.cli.profiles import Profiles
-from kbroker.cli.proposals import command_line
+from kbroker.cli.connecting.client_settings import load_properties
+from kbroker.cli.connecting.profiles import Profiles
 from kbroker.cli.setup import files
 from kbroker.cli.setup.certs import parse_hosts
 from kbroker.cli.setup.layout import DEFAULT_FOLDER, Layout, Member, members_of

@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from kbroker.cli.common import Failure
-from kbroker.cli.output import printable
 from kbroker.cli.setup.store import certificates
+from kbroker.cli.terminal.output import printable
 from kbroker.security.broker_uri import BROKER_URI
 from kbroker.security.certificates import SOON_DAYS
 

@@ -22,11 +22,11 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from kbroker.cli.advice.proposals import command_line
 from kbroker.cli.common import Failure
-from kbroker.cli.output import did_you_mean, printable
-from kbroker.cli.proposals import command_line
 from kbroker.cli.setup import files
 from kbroker.cli.setup.layout import DEFAULT_FOLDER
+from kbroker.cli.terminal.output import did_you_mean, printable
 from kbroker.security.authority import Authority, Identity, Key, new_authority
 from kbroker.security.preset import CERTS
 

@@ -16,10 +16,10 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from kbroker.cli.client_settings import PEM
 from kbroker.cli.common import Failure
-from kbroker.cli.output import printable
+from kbroker.cli.connecting.client_settings import PEM
 from kbroker.cli.setup import files
+from kbroker.cli.terminal.output import printable
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.sasl import Credentials

@@ -1,6 +1,6 @@
 """Detects the format of a key or value from byte patterns (marks) that rarely occur by chance.
 
-Ambiguous bytes are shown as hex. A format that is added here also needs its mark in `client/text_search.py`, which
+Ambiguous bytes are shown as hex. A format that is added here also needs its mark in `client/search/text_matching.py`, which
 skips batches without decoding them.
 """
 

@@ -12,10 +12,10 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from kbroker.client.browsing import Entry
-from kbroker.client.dead_letters import Letter, Original
-from kbroker.client.log_reader import Kind
+from kbroker.client.consuming.log_reader import Kind
+from kbroker.client.progress.dead_letters import Letter, Original
 from kbroker.client.resending.receipts import Key, Sending, digest_of
+from kbroker.client.search.browsing import Entry
 from kbroker.protocol import dead_letter_headers as names
 
 CAUSES = {"rejected": names.REJECTED.decode(), "exhausted": names.EXHAUSTED.decode()}

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import aclosing
 
-from kbroker.client.browsing import Browser, Entry
+from kbroker.client.admin.groups import list_groups
 from kbroker.client.cluster import Cluster
-from kbroker.client.groups import list_groups
-from kbroker.client.lag import lags_of
-from kbroker.client.log_reader import Kind, LogReader
+from kbroker.client.consuming.log_reader import Kind, LogReader
+from kbroker.client.progress.lag import lags_of
 from kbroker.client.resending.receipts import open_reader
+from kbroker.client.search.browsing import Browser, Entry
 
 # The Fetch size is small, because the failed records may be far apart and then need one response each.
 FETCH_BYTES = 64 << 10

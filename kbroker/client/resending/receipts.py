@@ -23,14 +23,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from kbroker.client import admin
-from kbroker.client.batches import body_of, records_of
-from kbroker.client.browsing import Browser
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.topic_description import cleanup_policy
 from kbroker.client.cluster import Cluster
-from kbroker.client.dead_letters import Original
+from kbroker.client.consuming.batches import body_of, records_of
+from kbroker.client.consuming.log_reader import Kind, LogReader
 from kbroker.client.errors import ClientError, TopicError, Unreachable, naming_denial
-from kbroker.client.log_reader import Kind, LogReader
-from kbroker.client.topics import cleanup_policy
+from kbroker.client.progress.dead_letters import Original
+from kbroker.client.search.browsing import Browser
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.record import Record
 
@@ -139,7 +139,9 @@ async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
     """
     if not await count_partitions(cluster, topic):
         try:
-            await admin.create_topic(cluster, topic, partitions=1, replicas=replicas, configs=_CONFIGS)
+            await topics_and_configs.create_topic(
+                cluster, topic, partitions=1, replicas=replicas, configs=_CONFIGS
+            )
         except KafkaError as error:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
                 why = (error.message or "you are not authorized").rstrip(".")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from kbroker.client.dead_letters import Original
+from kbroker.client.progress.dead_letters import Original
 from kbroker.client.resending.jobs import Outcome
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 # Dead letters can refer to any number of topics that the group does not read. Beyond this many rows, those topics share
 # one row.

@@ -32,24 +32,24 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from typing import NamedTuple
 
-from kbroker.client import admin
-from kbroker.client.admin import LATEST, Place
-from kbroker.client.browsing import Browser, Entry
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.topic_description import cleanup_policy
+from kbroker.client.admin.topics_and_configs import LATEST, Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.dead_letters import OfGroup, Original, letter_of
 from kbroker.client.errors import ClientError
+from kbroker.client.producing.transactional_producer import Fenced, TransactionalProducer
+from kbroker.client.progress.dead_letters import OfGroup, Original, letter_of
 from kbroker.client.resending import receipts
 from kbroker.client.resending.jobs import Choice, Judge, Outcome, Stub
 from kbroker.client.resending.lookups import Records, groups_reading
 from kbroker.client.resending.receipts import Key, Receipts, Sending
 from kbroker.client.resending.report import Report
 from kbroker.client.resending.trust import Targets, is_committed, required_dead_letters
+from kbroker.client.search.browsing import Browser, Entry
 from kbroker.client.tasks import all_of, each_result
-from kbroker.client.topics import cleanup_policy
-from kbroker.client.transactional_producer import Fenced, TransactionalProducer
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 # A resend transaction takes no more records once it reaches this record count or size. The records are held in memory,
 # and read_committed consumers wait until the transaction ends.
@@ -82,7 +82,7 @@ class Run:
         self._producer = TransactionalProducer(cluster, self._topic)
         # Every failed record that has dead letters, with those of its dead letters that `choice` selects.
         self._letters: dict[Original, list[Stub]] = {}
-        self._replicas = admin.DEFAULTS  # the dead-letter topic's replication factor
+        self._replicas = topics_and_configs.DEFAULTS  # the dead-letter topic's replication factor
 
     async def preview(self) -> None:
         """Count in `report` what a resend would do, without changing anything."""
@@ -201,8 +201,8 @@ class Run:
         if not written:
             return {}
         try:
-            [level] = await admin.describe_configs(
-                self._cluster, admin.GROUP, self._group, ["share.isolation.level"]
+            [level] = await topics_and_configs.describe_configs(
+                self._cluster, topics_and_configs.GROUP, self._group, ["share.isolation.level"]
             )
         except KafkaError as error:
             if error.code is not ErrorCode.GROUP_AUTHORIZATION_FAILED:
@@ -280,7 +280,7 @@ class Run:
         by_place: dict[Place, list[Job]] = defaultdict(list)
         for job in jobs:
             by_place[job.place].append(job)
-        ends = await admin.offsets_at(self._cluster, dict.fromkeys(by_place, LATEST))
+        ends = await topics_and_configs.offsets_at(self._cluster, dict.fromkeys(by_place, LATEST))
         async with self._producer.transaction([(self._topic, 0), *by_place]):
             await self._append_receipts({job.key: self._sending(job, ends[job.place].offset) for job in jobs})
             refusals = await all_of(self._append_jobs(place, each) for place, each in by_place.items())

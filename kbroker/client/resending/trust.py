@@ -14,16 +14,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from kbroker.client.admin import Place
-from kbroker.client.browsing import Entry
+from kbroker.client.admin.group_kinds import SHARE
+from kbroker.client.admin.groups import describe_group
+from kbroker.client.admin.share_offsets import start_offsets
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.dead_letters import DeadLetters, Letter, Original, dead_letters_of
+from kbroker.client.consuming.log_reader import Kind
 from kbroker.client.errors import ClientError
-from kbroker.client.group_kinds import SHARE
-from kbroker.client.groups import describe_group
-from kbroker.client.log_reader import Kind
+from kbroker.client.progress.dead_letters import DeadLetters, Letter, Original, dead_letters_of
 from kbroker.client.resending.receipts import count_partitions
-from kbroker.client.share_offsets import start_offsets
+from kbroker.client.search.browsing import Entry
 from kbroker.client.tasks import each_result
 from kbroker.protocol.messages.own import DescribeDeadLettersRequest
 

@@ -25,7 +25,7 @@ from kbroker.client.schemas.http import BadResponse, Http, Response
 from kbroker.client.schemas.names import SchemaName
 from kbroker.client.schemas.settings import DEFAULT_PORT, Endpoint, RegistrySettings
 from kbroker.client.tasks import all_of
-from kbroker.client.trust import why_not_accepted
+from kbroker.client.tls_trust import why_not_accepted
 from kbroker.schemas.model import AVRO, Reference
 
 T = TypeVar("T")

@@ -9,7 +9,7 @@ from kbroker.cluster.moves.layout import Aims, Layout
 from kbroker.cluster.moves.room import Room, Usage
 from kbroker.cluster.state import ClusterState
 from kbroker.cooperative import Work
-from kbroker.sizes import size_text
+from kbroker.text.sizes import size_text
 
 # The disk usage limit for a user's reassignment. Unlike the controller's own moves, such a reassignment is refused only
 # if it does not fit on the disk at all.

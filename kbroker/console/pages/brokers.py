@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from kbroker.client import admin
-from kbroker.client.config_sources import DEFAULT, OF_THE_BROKER, SOURCES
+from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin.config_sources import DEFAULT, OF_THE_BROKER, SOURCES
+from kbroker.client.admin.survey import survey
 from kbroker.client.errors import Disconnected, Unreachable
-from kbroker.client.health import BrokerHealth, Condition, Health, PartitionHealth
-from kbroker.client.survey import survey
+from kbroker.client.monitoring.health import BrokerHealth, Condition, Health, PartitionHealth
 from kbroker.console.page import Missing, Page
 from kbroker.console.tables import Keys, Order, config_rank
 from kbroker.errors import KafkaError
@@ -74,7 +74,9 @@ async def configs(page: Page) -> Response:
             raise Unreachable(
                 f"the configs of broker {broker.id} cannot be read, because the broker is {broker.state}"
             )
-        described = await admin.describe_configs_with_defaults(page.cluster, admin.BROKER, str(broker.id))
+        described = await topics_and_configs.describe_configs_with_defaults(
+            page.cluster, topics_and_configs.BROKER, str(broker.id)
+        )
     return page.render(
         "broker_configs.html",
         broker=broker,
@@ -99,7 +101,9 @@ def _answers(broker: BrokerHealth) -> bool:
 async def _listeners(page: Page, broker: BrokerHealth) -> dict[str, str]:
     """Return a broker's listener configs, or an empty dict if it is unreachable or denies this visitor access."""
     try:
-        described = await admin.describe_configs(page.cluster, admin.BROKER, str(broker.id), LISTENER_CONFIGS)
+        described = await topics_and_configs.describe_configs(
+            page.cluster, topics_and_configs.BROKER, str(broker.id), LISTENER_CONFIGS
+        )
     except (KafkaError, Unreachable, Disconnected):
         return {}
     return {each.name: each.value for each in described if each.value}

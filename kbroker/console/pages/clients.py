@@ -6,10 +6,10 @@ from operator import itemgetter
 
 from starlette.responses import Response
 
-from kbroker.client.connected import limits_in_words, list_clients
+from kbroker.client.monitoring.connected_clients import limits_in_words, list_clients
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
-from kbroker.quota_options import quota_arguments
+from kbroker.text.quota_options import quota_arguments
 
 INTERVAL_SECONDS = 2
 NAMES = ("user", "client_id", "software", "address")

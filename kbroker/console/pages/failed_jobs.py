@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager, suppress
 
 from starlette.responses import Response
 
-from kbroker.client.dead_letters import Letter, Original
 from kbroker.client.errors import ClientError
+from kbroker.client.progress.dead_letters import Letter, Original
 from kbroker.client.resending.jobs import CAUSES, Choice
 from kbroker.client.resending.report import Report
 from kbroker.client.resending.run import Run
@@ -21,8 +21,8 @@ from kbroker.console.page import Page
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import cursor_of, cursor_text
 from kbroker.errors import KafkaError
-from kbroker.sizes import counted
-from kbroker.times import parse_time
+from kbroker.text.sizes import counted
+from kbroker.text.times import parse_time
 
 FIELDS = ("from", "until", "cause", "record", "originals_only")
 # These limits keep a request within the page timeout. No new transaction starts after `ROUNDS_SECONDS`, the work is

@@ -28,11 +28,11 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from kbroker.client.batch_sender import RecordRefused
-from kbroker.client.bodies import body_of
-from kbroker.client.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.client.errors import ClientError, Unreachable
-from kbroker.client.producer import BATCH_BYTES, Producer
+from kbroker.client.producing.batch_sender import RecordRefused
+from kbroker.client.producing.bodies import body_of
+from kbroker.client.producing.producer import BATCH_BYTES, Producer
+from kbroker.client.search.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import INT64_MAX, Page, status_of
@@ -46,7 +46,7 @@ from kbroker.console.pages.selection import (
 )
 from kbroker.console.submissions import FOLLOWS, Check
 from kbroker.errors import KafkaError
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 # A round must fit in one request, so both its record count and the time to search for its records are limited.
 ROUND_RECORDS_MAX, ROUND_SECONDS = 1000, 2.0

@@ -9,21 +9,27 @@ from typing import Annotated
 import msgspec
 from starlette.responses import Response
 
-from kbroker.client import groups
-from kbroker.client.admin import Place
-from kbroker.client.deletions import plan_group_deletion
+from kbroker.client.admin import groups
+from kbroker.client.admin.position_text import text_of
+from kbroker.client.admin.positions import BEGINNING, END
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import ClientError
-from kbroker.client.position_text import text_of
-from kbroker.client.positions import BEGINNING, END
-from kbroker.client.resets import NothingCommitted, Reset, check_topics, obstacle_to_reset, plan_reset
-from kbroker.client.running_resets import OutdatedPreview, plan_running_reset
+from kbroker.client.preview.deletions import plan_group_deletion
+from kbroker.client.progress.resets import (
+    NothingCommitted,
+    Reset,
+    check_topics,
+    obstacle_to_reset,
+    plan_reset,
+)
+from kbroker.client.progress.running_resets import OutdatedPreview, plan_running_reset
 from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, INT64_MAX, Page
 from kbroker.console.pages import running_resets
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import position_of
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 _FIELDS = ("to", "by", "topic", "partition", "uncommitted")
 # The positions that the user can choose for a running group's other partitions that have no committed offset.

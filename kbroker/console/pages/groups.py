@@ -11,8 +11,13 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from kbroker.client.admin import Place
-from kbroker.client.dead_letters import (
+from kbroker.client.admin.group_kinds import SHARE, Description
+from kbroker.client.admin.groups import describe_group, list_groups
+from kbroker.client.admin.share_retries import Retries, retries_of
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.errors import ClientError
+from kbroker.client.monitoring.open_transactions import Hold, holds
+from kbroker.client.progress.dead_letters import (
     DeadLetters,
     Letter,
     Original,
@@ -20,15 +25,16 @@ from kbroker.client.dead_letters import (
     is_resent,
     newest_letters,
 )
-from kbroker.client.errors import ClientError
-from kbroker.client.group_kinds import SHARE, Description
-from kbroker.client.groups import describe_group, list_groups
-from kbroker.client.lag import lags_of, progress_of
-from kbroker.client.open_transactions import Hold, holds
+from kbroker.client.progress.group_status import (
+    EXPLAINED_MAX,
+    OVERLOOKED_ADVICE,
+    GroupStanding,
+    Standing,
+    urgency,
+)
+from kbroker.client.progress.lag import lags_of, progress_of
 from kbroker.client.resending import receipts
 from kbroker.client.resending.trust import Targets
-from kbroker.client.retries import Retries, retries_of
-from kbroker.client.standing import EXPLAINED_MAX, OVERLOOKED_ADVICE, GroupStanding, Standing, urgency
 from kbroker.console.attention import Named
 from kbroker.console.page import Missing, Page
 from kbroker.console.pages.selection import decoder_of

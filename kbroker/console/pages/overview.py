@@ -7,10 +7,10 @@ from collections import Counter
 
 from starlette.responses import Response
 
-from kbroker.client.admin import LATEST, known_offsets
-from kbroker.client.health import Health, moves_under_way, some
-from kbroker.client.survey import survey
-from kbroker.client.tier_health import borrowing, holds, stalls, tier_health
+from kbroker.client.admin.survey import survey
+from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
+from kbroker.client.monitoring.health import Health, moves_under_way, some
+from kbroker.client.monitoring.tier_health import borrowing, holds, stalls, tier_health
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
 

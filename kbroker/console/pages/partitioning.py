@@ -7,8 +7,8 @@ from typing import Any
 from starlette.responses import Response
 
 from kbroker.client.errors import ClientError
-from kbroker.client.newest_keys import evidence_of
-from kbroker.client.partitioners import MURMUR2, PARTITIONERS
+from kbroker.client.producing.newest_keys import evidence_of
+from kbroker.client.producing.partitioners import MURMUR2, PARTITIONERS
 from kbroker.console.page import Page
 
 

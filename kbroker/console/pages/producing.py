@@ -8,16 +8,16 @@ from typing import Any
 
 from starlette.responses import Response
 
-from kbroker.client.bodies import body_of
-from kbroker.client.browsing import Entry
-from kbroker.client.dead_letters import letter_of
+from kbroker.client.consuming.log_reader import Kind
 from kbroker.client.decoding.decoded import Origin
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import ClientError
-from kbroker.client.log_reader import Kind
-from kbroker.client.producer import Producer
-from kbroker.client.record_filters import ByKey
+from kbroker.client.producing.bodies import body_of
+from kbroker.client.producing.producer import Producer
+from kbroker.client.progress.dead_letters import letter_of
+from kbroker.client.search.browsing import Entry
+from kbroker.client.search.record_filters import ByKey
 from kbroker.console import effects, record_form
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, Page

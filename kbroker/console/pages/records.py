@@ -15,15 +15,15 @@ from typing import NamedTuple
 import msgspec
 from starlette.responses import Response, StreamingResponse
 
-from kbroker.client.admin import LATEST, known_offsets
-from kbroker.client.browsing import Browser, Cursor, Entry, first_entry
+from kbroker.client.admin.isolation import READ_COMMITTED
+from kbroker.client.admin.topic_description import mirroring_of
+from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
+from kbroker.client.consuming.log_reader import LogReader
+from kbroker.client.consuming.record_json import document
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.errors import ClientError
-from kbroker.client.isolation import READ_COMMITTED
-from kbroker.client.log_reader import LogReader
-from kbroker.client.record_json import document
-from kbroker.client.topics import mirroring_of
+from kbroker.client.search.browsing import Browser, Cursor, Entry, first_entry
 from kbroker.console.page import INT64_MAX, Leaderless, Missing, Page
 from kbroker.console.pages.selection import (
     OFFSET_DIGITS_MAX,

@@ -2,7 +2,7 @@
 
 The reset takes longer than a request may, so the form only starts it and redirects to this page. Each load asks the
 coordinator once, and the `Refresh` header repeats that without JavaScript. The coordinator finishes or cancels the reset
-whether or not the page stays open. `client/reset_outcomes.py` decides the result, as it does for the command line.
+whether or not the page stays open. `client/progress/reset_outcomes.py` decides the result, as it does for the command line.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from functools import partial
 
 from starlette.responses import Response
 
-from kbroker.client.admin import Place
+from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
-from kbroker.client.reset_outcomes import outcome_of
-from kbroker.client.resets import effect_of_move
-from kbroker.client.running_resets import start_running_reset
+from kbroker.client.progress.reset_outcomes import outcome_of
+from kbroker.client.progress.resets import effect_of_move
+from kbroker.client.progress.running_resets import start_running_reset
 from kbroker.console.display import address
 from kbroker.console.memory import Observations
 from kbroker.console.page import Missing, Page

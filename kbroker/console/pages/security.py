@@ -6,8 +6,8 @@ from operator import itemgetter
 
 from starlette.responses import Response
 
-from kbroker.client.acls import UPGRADE, applying_to, ignored, principal_of
-from kbroker.client.users import describe_users
+from kbroker.client.admin.acls import UPGRADE, applying_to, ignored, principal_of
+from kbroker.client.admin.users import describe_users
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import ErrorCode, KafkaError

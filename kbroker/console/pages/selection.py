@@ -13,20 +13,20 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kbroker.client import position_text
-from kbroker.client.browsing import Browser, Cursor
+from kbroker.client.admin import position_text
+from kbroker.client.admin.positions import Position, offsets_of
+from kbroker.client.admin.topic_description import id_of
+from kbroker.client.consuming.log_reader import BULK_BYTES, Bounds, LogReader
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
-from kbroker.client.log_reader import BULK_BYTES, Bounds, LogReader
-from kbroker.client.positions import Position, offsets_of
-from kbroker.client.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
-from kbroker.client.topics import id_of
+from kbroker.client.search.browsing import Browser, Cursor
+from kbroker.client.search.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
 from kbroker.console.page import Leaderless, Page
 from kbroker.console.record_form import bytes_of_hex
 from kbroker.console.submissions import digest_of
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
-from kbroker.times import MILLISECONDS_FROM
+from kbroker.text.times import MILLISECONDS_FROM
 
 SEARCHES = {"text": "Text", "jmespath": "JMESPath", "key": "Key", "key-hex": "Key in hex"}
 OFFSET_DIGITS_MAX = 19

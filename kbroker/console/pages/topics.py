@@ -10,14 +10,15 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from kbroker.client import admin, deletions, maintenance
-from kbroker.client.config_sources import OF_THE_TOPIC, SOURCES
-from kbroker.client.consequences import ProposedChange, consequences_of
+from kbroker.client.admin import maintenance, topics_and_configs
+from kbroker.client.admin.config_sources import OF_THE_TOPIC, SOURCES
+from kbroker.client.admin.partial_changes import PartlyApplied
+from kbroker.client.admin.tiers import tiers_of
+from kbroker.client.admin.topic_description import has_tiers, id_of, mirroring_of, partitions_of
 from kbroker.client.errors import ClientError
-from kbroker.client.partial_changes import PartlyApplied
-from kbroker.client.rates import Rate, take_samples
-from kbroker.client.tiers import tiers_of
-from kbroker.client.topics import has_tiers, id_of, mirroring_of, partitions_of
+from kbroker.client.monitoring.rates import Rate, take_samples
+from kbroker.client.preview import deletions
+from kbroker.client.preview.consequences import ProposedChange, consequences_of
 from kbroker.config.hints import with_cure
 from kbroker.config.units import with_amount, without_units
 from kbroker.console import effects
@@ -26,7 +27,7 @@ from kbroker.console.page import INT32_MAX, Leaderless, Missing, Page
 from kbroker.console.tables import Keys, Order, config_rank
 from kbroker.errors import KafkaError
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
-from kbroker.sizes import counted
+from kbroker.text.sizes import counted
 
 REPLICAS_MAX = (1 << 15) - 1
 
@@ -100,7 +101,7 @@ async def _measured(page: Page, topics: Sequence[MetadataResponseTopic]) -> list
         for index, log in each.logs.items()
         if log.end is not None
     }
-    starts = await admin.known_offsets(page.cluster, ends, admin.EARLIEST)
+    starts = await topics_and_configs.known_offsets(page.cluster, ends, topics_and_configs.EARLIEST)
     tiers = await tiers_of(page.cluster, list(samples), page.cluster.brokers)
 
     def row_of(topic: MetadataResponseTopic) -> TopicRow:
@@ -138,11 +139,11 @@ async def _create(page: Page) -> Response:
     name, configs = page.text("topic"), _configs_in(page.text("configs"))
     count, replicas = page.integer("partitions", 1, INT32_MAX), page.integer("replicas", 1, REPLICAS_MAX)
     try:
-        await admin.create_topic(
+        await topics_and_configs.create_topic(
             page.cluster,
             name,
-            partitions=count or admin.DEFAULTS,
-            replicas=replicas or admin.DEFAULTS,
+            partitions=count or topics_and_configs.DEFAULTS,
+            replicas=replicas or topics_and_configs.DEFAULTS,
             configs=configs,
         )
     except KafkaError as error:
@@ -193,13 +194,15 @@ async def add_partitions(page: Page) -> Response:
     command = page.commands.of("topic alter", name, "--partitions", str(count))
     back = address("topics", name, "partitions")
     if page.is_confirmed:
-        await admin.add_partitions(page.cluster, name, count)
+        await topics_and_configs.add_partitions(page.cluster, name, count)
         return page.done(back, f"{name} has {count} partitions now.", command)
     return page.confirm(
         question=f"Expand {name} from {before} to {count} partitions?",
         consequence="Partitions cannot be removed. New records may go to a different partition than earlier records "
         "with the same key.",
-        warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, adds_partitions=count - before)),
+        warnings=await _warnings(
+            page, ProposedChange(topics_and_configs.TOPIC, name, adds_partitions=count - before)
+        ),
         button="Add partitions",
         command=command,
         back=back,
@@ -209,7 +212,7 @@ async def add_partitions(page: Page) -> Response:
 async def configs(page: Page) -> Response:
     """Show a topic's configs. Topic-level overrides come first, followed by the most commonly used configs."""
     topic = await page.cluster.topic(page.name)
-    found = await admin.describe_configs(page.cluster, admin.TOPIC, page.name)
+    found = await topics_and_configs.describe_configs(page.cluster, topics_and_configs.TOPIC, page.name)
     found.sort(key=lambda each: (each.config_source != OF_THE_TOPIC, config_rank(each.name)))
     return page.render("configs.html", topic=topic, configs=found, sources=SOURCES, own=OF_THE_TOPIC)
 
@@ -217,7 +220,7 @@ async def configs(page: Page) -> Response:
 async def configure(page: Page) -> Response:
     """Show the form for one topic config. After confirmation, set or unset the config."""
     name, key = page.name, page.text("config")
-    found = await admin.describe_configs(page.cluster, admin.TOPIC, name)
+    found = await topics_and_configs.describe_configs(page.cluster, topics_and_configs.TOPIC, name)
     config = next((each for each in found if each.name == key), None)
     if config is None:
         raise Missing(f"unknown topic config {key!r}")
@@ -237,7 +240,9 @@ async def configure(page: Page) -> Response:
             return page.confirm(
                 question=f"Set {key} of {name} to {new}?" if new else f"Reset {key} of {name}?",
                 consequence=f"The current value is {present}.",
-                warnings=await _warnings(page, ProposedChange(admin.TOPIC, name, {key: setting.get(key)})),
+                warnings=await _warnings(
+                    page, ProposedChange(topics_and_configs.TOPIC, name, {key: setting.get(key)})
+                ),
                 button="Change the config",
                 command=command,
                 back=back,
@@ -254,9 +259,9 @@ async def _warnings(page: Page, change: ProposedChange) -> list[str]:
 
 async def _alter(page: Page, setting: dict[str, str], deleting: list[str], *, validate_only: bool) -> None:
     try:
-        await admin.alter_configs(
+        await topics_and_configs.alter_configs(
             page.cluster,
-            admin.TOPIC,
+            topics_and_configs.TOPIC,
             page.name,
             setting=setting,
             deleting=deleting,
@@ -272,7 +277,7 @@ async def empty(page: Page) -> Response:
     command, back = page.commands.of("topic delete-records", name, "--before", "end"), address("topics", name)
     await deletions.check_record_deletion(page.cluster, name)
     places = [(name, part.partition_index) for part in topic.partitions]
-    ranges = await admin.known_ranges(page.cluster, places)
+    ranges = await topics_and_configs.known_ranges(page.cluster, places)
     if missing := sorted(index for _, index in set(places) - ranges.keys()):
         words = f"no record was deleted: partition {missing[0]} of {name} has no reachable leader"
         raise Leaderless(f"{words}. Try again when the overview shows the partition as healthy")
@@ -311,7 +316,7 @@ async def delete(page: Page) -> Response:
     name, topic = page.name, await page.topic()
     command = page.commands.of("topic delete", name)
     if page.is_confirmed:
-        if error := (await admin.delete_described_topics(page.cluster, [topic]))[name]:
+        if error := (await topics_and_configs.delete_described_topics(page.cluster, [topic]))[name]:
             raise error
         return page.done(address("topics"), f"Deleted {name}.", command)
     if obstacle := (await deletions.check_topic_deletion(page.cluster, [name])).get(name):

@@ -17,7 +17,7 @@ from urllib.parse import unquote
 from joserfc.errors import JoseError
 from joserfc.jwk import Key, import_key
 
-from kbroker import base64url, nesting
+from kbroker import nesting
 from kbroker.config.sasl import KeySource
 from kbroker.config.sasl_users import no_warning
 from kbroker.config.text import decode_text, read_text
@@ -25,6 +25,7 @@ from kbroker.errors import StartError
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.security.sasl import provider_http
+from kbroker.text import base64url
 
 logger = logs.get_logger("security")
 

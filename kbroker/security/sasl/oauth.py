@@ -11,7 +11,7 @@ from joserfc import jws
 from joserfc.errors import JoseError
 from joserfc.jwk import Key
 
-from kbroker import base64url, nesting
+from kbroker import nesting
 from kbroker.config.sasl import OAuthOptions
 from kbroker.security.sasl.exchange import (
     OTHER_AUTHZID,
@@ -23,6 +23,7 @@ from kbroker.security.sasl.exchange import (
     malformed,
     unescape_name,
 )
+from kbroker.text import base64url
 
 # Only asymmetric algorithms are allowed. With "none" or HMAC, anyone who knows the public key could forge a token.
 ALGORITHMS = (

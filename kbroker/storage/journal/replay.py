@@ -18,11 +18,11 @@ from kbroker.model import TopicPartition, uuid_text
 from kbroker.observe import logs
 from kbroker.protocol.records import RecordBatch
 from kbroker.seams import Disk, File
-from kbroker.sizes import size_text
 from kbroker.storage.files.durable import cache_shows, drop_unwritten
 from kbroker.storage.files.failures import FULL, OF_DAMAGE
 from kbroker.storage.journal import format
 from kbroker.storage.segments.segment import STRAY, segment_name
+from kbroker.text.sizes import size_text
 
 logger = logs.get_logger("storage")
 

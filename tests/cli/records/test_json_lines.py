@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbroker.cli.records.json_lines import JsonSource
-from kbroker.client.record_json import document
+from kbroker.client.consuming.record_json import document
 from kbroker.protocol.record import Record
 from tests.support.encoded import seeded
 

@@ -1,0 +1,1 @@
+"""The hints and suggested commands in the command line's messages."""

@@ -1,0 +1,1 @@
+"""The `kbroker backup` commands."""

@@ -1,0 +1,1 @@
+"""`kbroker dev`, which runs a cluster on this machine."""

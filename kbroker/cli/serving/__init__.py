@@ -1,0 +1,1 @@
+"""The parts of `kbroker start` that concern the process and its host."""

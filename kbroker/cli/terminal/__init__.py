@@ -1,0 +1,1 @@
+"""Prints tables, errors, help and progress, and decides whether to ask for confirmation."""

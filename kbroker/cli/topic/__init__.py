@@ -1,0 +1,1 @@
+"""The `kbroker topic` commands."""

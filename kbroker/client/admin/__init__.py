@@ -1,0 +1,1 @@
+"""Admin calls: the requests that describe or change topics, groups, users and brokers."""

@@ -1,0 +1,294 @@
+"""Lists, describes and deletes groups, and manages their committed offsets. `membership` implements joining a group."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import NamedTuple
+
+from kbroker.client.admin import share_offsets
+from kbroker.client.admin.group_kinds import CONSUMER, KINDS, Description, describe_as
+from kbroker.client.admin.partial_changes import Commits
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Connection
+from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.groups import (
+    DeleteGroupsRequest,
+    ListedGroup,
+    ListGroupsRequest,
+)
+from kbroker.protocol.messages.offsets import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetDeleteRequest,
+    OffsetDeleteRequestPartition,
+    OffsetDeleteRequestTopic,
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopic,
+)
+
+OFFSETS_TOPIC = "__consumer_offsets"
+ONE_GROUP = 7  # the last OffsetFetch version that takes a single group
+TOPIC_NAMES = 9  # the last OffsetCommit and OffsetFetch version that uses topic names
+
+
+class Committed(NamedTuple):
+    """A group's committed offset, with its metadata and leader epoch."""
+
+    offset: int
+    metadata: str
+    leader_epoch: int
+
+
+async def list_groups(cluster: Cluster) -> list[ListedGroup]:
+    """Return the groups of all brokers that respond. Other brokers that may have groups are in `cluster.silent`."""
+    await cluster.metadata([])
+
+    async def groups_of(node: int) -> list[ListedGroup]:
+        async def ask() -> list[ListedGroup]:
+            answer = await (await cluster.broker(node)).ask(ListGroupsRequest())
+            raise_error(answer)
+            return list(answer.groups)
+
+        return await cluster.retry(ask)
+
+    silent_before = set(cluster.silent)
+    found = await cluster.ask_each(list(cluster.brokers), groups_of)
+    # A stopping broker refuses connections while Metadata still lists it. If other brokers have taken over its groups, the
+    # list is complete without that broker.
+    if (missing := cluster.silent.keys() - silent_before) and not await _may_coordinate(cluster, missing):
+        for node in missing:
+            del cluster.silent[node]
+        # Ask again, because a group may have moved to its new coordinator after that broker's first response.
+        found = await cluster.ask_each(cluster.brokers.keys() - missing, groups_of)
+    for node, groups in found.items():
+        cluster.note_coordinator(node, (group.group_id for group in groups))
+    return sorted((group for groups in found.values() for group in groups), key=lambda group: group.group_id)
+
+
+async def _may_coordinate(cluster: Cluster, nodes: set[int]) -> bool:
+    """Return whether any of `nodes` may coordinate a group. False only if other brokers lead all of __consumer_offsets."""
+    [topic] = (await cluster.metadata([OFFSETS_TOPIC])).topics
+    leaders = {each.leader_id for each in topic.partitions}
+    return not leaders or not leaders <= cluster.brokers.keys() - nodes
+
+
+async def list_all_groups(cluster: Cluster) -> list[ListedGroup]:
+    """Return the groups of all brokers, or raise the error of one that does not answer."""
+    found = await list_groups(cluster)
+    if cluster.silent:
+        raise next(iter(cluster.silent.values()))
+    return found
+
+
+def is_of_consumers(group: ListedGroup) -> bool:
+    """Return whether a group is a consumer group of either protocol, or only stores committed offsets."""
+    return group.protocol_type in ("", CONSUMER)
+
+
+async def describe_group(cluster: Cluster, group: str) -> Description:
+    """Return the state and members of a group of any type. Raises KafkaError if the group does not exist.
+
+    Each group type has its own describe API, so the APIs are tried in turn. For an unknown type, only the fields from
+    ListGroups are returned.
+    """
+    if described := await _of_any_kind(cluster, group):
+        return described
+    for listed in await list_groups(cluster):
+        if listed.group_id == group:
+            return Description(group, listed.group_type.lower(), listed.group_state, listed.protocol_type)
+    raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"there is no group {group!r}")
+
+
+async def describe_listed(cluster: Cluster, listed: ListedGroup) -> Description | None:
+    """Describe a group from ListGroups, usually with one request. Return None if it was deleted or has an unknown type."""
+    return await _of_any_kind(cluster, listed.group_id, likely=listed.group_type.lower())
+
+
+async def _of_any_kind(cluster: Cluster, group: str, *, likely: str = "") -> Description | None:
+    for kind in sorted(KINDS, key=lambda kind: kind != likely):
+        if described := await cluster.retry(partial(_describe, cluster, group, kind)):
+            return described
+    return None
+
+
+async def _describe(cluster: Cluster, group: str, kind: str) -> Description | None:
+    return await describe_as(kind, await cluster.coordinator(group), group)
+
+
+async def delete_group(cluster: Cluster, group: str) -> None:
+    """Delete an empty group and its offsets."""
+
+    async def delete() -> None:
+        answer = await (await cluster.coordinator(group)).ask(DeleteGroupsRequest(groups_names=[group]))
+        error = error_of(answer.results[0])
+        if error is not None:
+            raise KafkaError(error.code, f"there is no group {group!r}" if error.code == _NOT_FOUND else None)
+
+    await cluster.retry(delete)
+
+
+_NOT_FOUND = ErrorCode.GROUP_ID_NOT_FOUND
+
+
+async def committed(
+    cluster: Cluster, group: str, places: Iterable[Place] | None = None, *, require_stable: bool = False
+) -> dict[Place, Committed]:
+    """Return a group's committed offsets for `places`, or for all partitions. Partitions without one are left out.
+
+    For a share group without `places`, return the start offsets. `require_stable` waits for open transactions.
+    """
+    request = OffsetFetchRequest(group_id=group, topics=None if places is None else _by_topic(places))
+
+    async def fetch() -> dict[Place, Committed]:
+        coordinator = await cluster.coordinator(group)
+        request.require_stable = require_stable and coordinator.version(OffsetFetchRequest) >= 7
+        answer = await coordinator.ask(request, oldest=2, newest=ONE_GROUP)
+        raise_error(answer)
+        found = {}
+        for topic in answer.topics:
+            for part in topic.partitions:
+                if part.error_code:
+                    raise error_about(f"{topic.name}-{part.partition_index}", part.error_code)
+                if part.committed_offset >= 0:
+                    found[topic.name, part.partition_index] = Committed(
+                        part.committed_offset, part.metadata or "", part.committed_leader_epoch
+                    )
+        return found
+
+    found = await cluster.retry(fetch)
+    if found or places is not None or not await share_offsets.is_share_group(cluster, group):
+        return found
+    starts = (await share_offsets.start_offsets(cluster, group)).items()
+    return {place: Committed(at.offset, "", at.leader_epoch) for place, at in starts if at.offset is not None}
+
+
+async def pending_in_transactions(cluster: Cluster, group: str, places: Iterable[Place]) -> set[Place]:
+    """Return those of `places` in which an open transaction has sent an offset for the group. Asks only once."""
+    request = OffsetFetchRequest(group_id=group, topics=_by_topic(places), require_stable=True)
+    coordinator = await cluster.coordinator(group)
+    answer = await coordinator.ask(request, oldest=ONE_GROUP, newest=ONE_GROUP)
+    raise_error(answer)
+    return {
+        (topic.name, part.partition_index)
+        for topic in answer.topics
+        for part in topic.partitions
+        if part.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT
+    }
+
+
+def _by_topic(places: Iterable[Place]) -> list[OffsetFetchRequestTopic]:
+    topics: dict[str, list[int]] = defaultdict(list)
+    for topic, partition in places:
+        topics[topic].append(partition)
+    return [OffsetFetchRequestTopic(name=name, partition_indexes=parts) for name, parts in topics.items()]
+
+
+async def committed_of_all(coordinator: Connection, groups: list[str]) -> dict[str, dict[Place, int]]:
+    """Return the committed offsets of one coordinator's groups with a single request.
+
+    Groups with an error are omitted. The result is empty before Kafka 3.0, which cannot batch OffsetFetch.
+    """
+    if not groups or coordinator.version(OffsetFetchRequest) <= ONE_GROUP:
+        return {}
+    request = OffsetFetchRequest(
+        groups=[OffsetFetchRequestGroup(group_id=group, topics=None) for group in groups]
+    )
+    found = {}
+    for group in (await coordinator.ask(request, newest=TOPIC_NAMES)).groups:
+        parts = [(topic.name, part) for topic in group.topics for part in topic.partitions]
+        if not group.error_code and not any(part.error_code for _, part in parts):
+            found[group.group_id] = {
+                (topic, part.partition_index): part.committed_offset
+                for topic, part in parts
+                if part.committed_offset >= 0
+            }
+    return found
+
+
+async def commit(
+    cluster: Cluster,
+    group: str,
+    offsets: Mapping[Place, int],
+    *,
+    generation: int = -1,
+    member_id: str = "",
+    metadata: Mapping[Place, str] | None = None,
+) -> None:
+    """Commit offsets as a member, or without `member_id` to an empty group. For a share group, set its start offsets.
+
+    Raises PartlyApplied if the coordinator accepts only some of the offsets.
+    """
+    topics: dict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
+    for (topic, partition), offset in offsets.items():
+        text = "" if metadata is None else metadata[topic, partition]
+        topics[topic].append(
+            OffsetCommitRequestPartition(
+                partition_index=partition, committed_offset=offset, committed_metadata=text
+            )
+        )
+    request = OffsetCommitRequest(
+        group_id=group,
+        generation_id_or_member_epoch=generation,
+        member_id=member_id,
+        topics=[OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()],
+    )
+
+    commits = Commits(group)
+
+    async def send() -> None:
+        answer = await (await cluster.coordinator(group)).ask(request, newest=TOPIC_NAMES)
+        commits.check(
+            {
+                (topic.name, part.partition_index): part.error_code
+                for topic in answer.topics
+                for part in topic.partitions
+            }
+        )
+
+    try:
+        await cluster.retry(send)
+    except KafkaError as error:
+        if member_id or error.code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
+            raise
+        await share_offsets.set_start_offsets(cluster, group, offsets)
+
+
+async def delete_offsets(
+    cluster: Cluster, group: str, places: Iterable[Place]
+) -> dict[Place, KafkaError | None]:
+    """Delete committed offsets, and return the error of each partition. A share group deletes only whole topics."""
+    places = list(places)
+    topics: dict[str, list[OffsetDeleteRequestPartition]] = defaultdict(list)
+    for topic, partition in places:
+        topics[topic].append(OffsetDeleteRequestPartition(partition_index=partition))
+    request = OffsetDeleteRequest(
+        group_id=group,
+        topics=[OffsetDeleteRequestTopic(name=name, partitions=parts) for name, parts in topics.items()],
+    )
+
+    async def delete() -> dict[Place, KafkaError | None]:
+        answer = await (await cluster.coordinator(group)).ask(request)
+        raise_error(answer)
+        return {
+            (topic.name, part.partition_index): error_of(part)
+            for topic in answer.topics
+            for part in topic.partitions
+        }
+
+    try:
+        return await cluster.retry(delete)
+    except KafkaError as error:
+        if error.code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
+            raise
+    for topic, partition in (await committed(cluster, group)).keys() - set(places):
+        if topic in topics:
+            why = f"a share group's offsets can only be deleted for whole topics. Specify {topic}-{partition} too"
+            raise KafkaError(ErrorCode.INVALID_REQUEST, why)
+    errors = await share_offsets.delete_start_offsets(cluster, group, topics)
+    return {place: errors[place[0]] for place in places}

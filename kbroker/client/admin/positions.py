@@ -1,0 +1,52 @@
+"""`Position` specifies a location in a partition by time, offset or distance from the end. `offsets_of` resolves it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from kbroker.client.admin.isolation import READ_UNCOMMITTED
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, Place, offsets_at
+from kbroker.client.cluster import Cluster
+
+
+class Position(NamedTuple):
+    """A position in a partition: a timestamp for ListOffsets, an offset, or a number of records before the end."""
+
+    time_ms: int | None = None
+    offset: int | None = None
+    last: int | None = None
+
+
+BEGINNING, END = Position(time_ms=EARLIEST), Position(time_ms=LATEST)
+
+
+async def offsets_of(
+    cluster: Cluster, places: Iterable[Place], where: Position, *, isolation: int = READ_UNCOMMITTED
+) -> dict[Place, int]:
+    """Resolve a position to an offset within each partition's log. A time after the last record resolves to the end.
+
+    Under read_committed, END is the last stable offset, and `last` counts back from that offset.
+    """
+    places = list(places)
+    if where == END:
+        ends = await offsets_at(cluster, dict.fromkeys(places, LATEST), isolation=isolation)
+        return {place: ends[place].offset for place in places}
+    if where.time_ms is not None:
+        found = await offsets_at(cluster, dict.fromkeys(places, where.time_ms))
+        missing = [place for place in places if found[place].offset < 0]
+        ends = await offsets_at(cluster, dict.fromkeys(missing, LATEST)) if missing else {}
+        return {place: (ends if place in ends else found)[place].offset for place in places}
+    if where.last is None:
+        return await within_logs(cluster, dict.fromkeys(places, where.offset or 0))
+    ends = await offsets_at(cluster, dict.fromkeys(places, LATEST), isolation=isolation)
+    return await within_logs(cluster, {place: ends[place].offset - where.last for place in places})
+
+
+async def within_logs(cluster: Cluster, wanted: Mapping[Place, int]) -> dict[Place, int]:
+    """Clamp each offset to the range from its partition's log start offset to its high watermark."""
+    first = await offsets_at(cluster, dict.fromkeys(wanted, EARLIEST))
+    last = await offsets_at(cluster, dict.fromkeys(wanted, LATEST))
+    return {
+        place: min(max(offset, first[place].offset), last[place].offset) for place, offset in wanted.items()
+    }

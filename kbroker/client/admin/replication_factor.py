@@ -1,0 +1,32 @@
+"""Starts the reassignments for a new replication factor, considering racks, cordoned brokers and free disk space."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kbroker.client.admin import replicas, topics_and_configs
+from kbroker.client.admin.log_dirs import disk_use
+from kbroker.client.admin.survey import rooms
+from kbroker.client.cluster import Cluster
+from kbroker.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
+
+
+async def begin_moves(
+    cluster: Cluster, told: MetadataResponse, topics: Sequence[MetadataResponseTopic], factor: int
+) -> None:
+    """Start the reassignments that give each partition of `topics` a replication factor of `factor`.
+
+    `told` supplies the live brokers and their racks. The brokers copy the new replicas in the background.
+    """
+    moving = await replicas.moves(cluster)
+    racks = {each.node_id: each.rack for each in told.brokers}
+    disks = await disk_use(cluster, or_nothing=True)
+    cordoned = [node for node, disk in disks.items() if disk.cordoned]
+    sizes: dict[topics_and_configs.Place, int] = {}  # the size of each partition's largest replica
+    for disk in disks.values():
+        for place, size in disk.sizes.items():
+            sizes[place] = max(size, sizes.get(place, 0))
+    if targets := replicas.plan(
+        topics, racks, factor, moving, cordoned, rooms=await rooms(cluster), sizes=sizes
+    ):
+        await replicas.reassign(cluster, targets)

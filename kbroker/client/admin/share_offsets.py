@@ -1,0 +1,97 @@
+"""Reads, sets and deletes a share group's start offsets. `groups` uses these in place of committed offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from kbroker.client.admin.group_kinds import SHARE, describe_as
+from kbroker.client.admin.partial_changes import Commits
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages import share_offsets as m
+
+
+class Start(NamedTuple):
+    """A share group's start offset in one partition. All records below it are processed."""
+
+    offset: int | None  # None if no consumer has fetched yet
+    leader_epoch: int
+    lag: int | None  # excludes records after the start offset that are already processed
+
+
+async def is_share_group(cluster: Cluster, group: str) -> bool:
+    """Tell whether a group exists and is a share group."""
+
+    async def ask() -> bool:
+        return await describe_as(SHARE, await cluster.coordinator(group), group) is not None
+
+    return await cluster.retry(ask)
+
+
+async def start_offsets(cluster: Cluster, group: str) -> dict[Place, Start]:
+    """Return the start offset of each partition that the group was ever assigned."""
+    asked = m.DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)
+
+    async def describe() -> dict[Place, Start]:
+        coordinator = await cluster.coordinator(group)
+        [answer] = (await coordinator.ask(m.DescribeShareGroupOffsetsRequest(groups=[asked]))).groups
+        raise_error(answer)
+        found = {}
+        for topic in answer.topics:
+            for part in topic.partitions:
+                if part.error_code:
+                    raise error_about(f"{topic.topic_name}-{part.partition_index}", part.error_code)
+                offset, lag = (None if number < 0 else number for number in (part.start_offset, part.lag))
+                found[topic.topic_name, part.partition_index] = Start(offset, part.leader_epoch, lag)
+        return found
+
+    return await cluster.retry(describe)
+
+
+async def set_start_offsets(cluster: Cluster, group: str, offsets: Mapping[Place, int]) -> None:
+    """Set start offsets of a group without members. A group that does not exist is created."""
+    topics: dict[str, list[m.AlterShareGroupOffsetsRequestPartition]] = {}
+    for (topic, partition), offset in offsets.items():
+        wanted = m.AlterShareGroupOffsetsRequestPartition(partition_index=partition, start_offset=offset)
+        topics.setdefault(topic, []).append(wanted)
+    request = m.AlterShareGroupOffsetsRequest(
+        group_id=group,
+        topics=[
+            m.AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=of)
+            for name, of in topics.items()
+        ],
+    )
+
+    commits = Commits(group)
+
+    async def alter() -> None:
+        answer = await (await cluster.coordinator(group)).ask(request)
+        raise_error(answer)
+        commits.check(
+            {
+                (topic.topic_name, part.partition_index): part.error_code
+                for topic in answer.responses
+                for part in topic.partitions
+            }
+        )
+
+    await cluster.retry(alter)
+
+
+async def delete_start_offsets(
+    cluster: Cluster, group: str, topics: Iterable[str]
+) -> dict[str, KafkaError | None]:
+    """Delete the start offsets of whole topics in a group without members, and return the error of each topic."""
+    request = m.DeleteShareGroupOffsetsRequest(
+        group_id=group, topics=[m.DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in topics]
+    )
+
+    async def delete() -> dict[str, KafkaError | None]:
+        answer = await (await cluster.coordinator(group)).ask(request)
+        raise_error(answer)
+        return {topic.topic_name: error_of(topic) for topic in answer.responses}
+
+    return await cluster.retry(delete)

@@ -1,0 +1,292 @@
+"""`Survey` is a snapshot of what all brokers report about their cluster. `health` evaluates it.
+
+Brokers that do not respond, and information that the user is not authorized to see, are omitted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from kbroker.client.admin.hidden_topics import can_hide_topics, undescribable
+from kbroker.client.admin.log_dirs import DiskUse, disk_use
+from kbroker.client.admin.tiers import tiers_of
+from kbroker.client.admin.topics_and_configs import TOPIC, Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Address
+from kbroker.client.errors import Silent
+from kbroker.errors import ErrorCode
+from kbroker.model import CLUSTER_METADATA_TOPIC
+from kbroker.protocol.messages.cluster import (
+    DescribeClusterRequest,
+    DescribeQuorumRequest,
+    ListPartitionReassignmentsRequest,
+    OngoingPartitionReassignment,
+    PartitionData,
+    TopicData,
+)
+from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
+from kbroker.protocol.messages.metadata import MetadataResponseTopic
+from kbroker.protocol.messages.own import (
+    DescribeBackupRequest,
+    DescribeBackupResponse,
+    DescribeHistoryRequest,
+    DescribeHistoryResponse,
+    DescribeLostPartitionsRequest,
+    DescribeMovesRequest,
+    DescribeMovesResponse,
+    DescribeRefusalsRequest,
+    DescribeRefusalsResponse,
+    PartitionTiers,
+    Refusal,
+    Saturation,
+    TopicLoss,
+)
+
+# A broker that knows no controller is asked again after this time: an election may be under way.
+ELECTION_SECONDS = 3.0
+DEFAULT_CONFIG = 5  # the config source of a value that nobody has set
+WITH_FENCED_BROKERS = 2  # the first DescribeCluster version that can list fenced brokers
+
+
+class Member(NamedTuple):
+    """A registered broker."""
+
+    address: Address
+    rack: str | None
+    fenced: bool
+
+
+class Quorum(NamedTuple):
+    """The voters of the metadata quorum and their leader. Each is None if the cluster does not report it."""
+
+    has_majority: bool = True
+    leader: int | None = None
+    voters: frozenset[int] | None = None
+    # True for kbroker, where every voter is a broker. Apache Kafka's voters may be dedicated controllers.
+    are_brokers: bool = False
+    is_denied: bool = False  # the user may not describe the cluster
+
+
+class MinInSync(NamedTuple):
+    """A topic's `min.insync.replicas`."""
+
+    value: int = 1
+    is_set: bool = False
+    is_denied: bool = False  # the user may not read it
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """A snapshot of the cluster's state, collected from all brokers."""
+
+    members: Mapping[int, Member]
+    topics: Sequence[MetadataResponseTopic]
+    quorum: Quorum = field(default_factory=Quorum)
+    controller: int | None = None  # None if the metadata quorum has no majority
+    silent: frozenset[int] = frozenset()  # brokers that are not fenced, and do not answer
+    stopping: frozenset[int] = frozenset()  # brokers that still respond, but will exit within seconds
+    min_in_sync: Mapping[str, MinInSync] = field(default_factory=dict)
+    refusals: Mapping[Place, Refusal] = field(default_factory=dict)
+    # For each broker that was demoted because it is too slow to lead partitions, the reason.
+    demotions: Mapping[int, str] = field(default_factory=dict)
+    # For each broker whose disk stays above kbroker.retention.disk.percent, the reason.
+    above_share: Mapping[int, str] = field(default_factory=dict)
+    saturations: Mapping[int, Saturation] = field(default_factory=dict)
+    disks: Mapping[int, DiskUse] = field(default_factory=dict)
+    # Topics in `disks` that the user may not describe.
+    hidden_topics: frozenset[str] = frozenset()
+    # Brokers that are missing from `disks`, and so may hold hidden topics. Empty unless ACLs can hide topics from the user.
+    unseen_brokers: frozenset[int] = frozenset()
+    moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
+    # The controller's planned replica moves.
+    plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)
+    # The backup status of each broker that has a bucket, as that broker reports it.
+    backups: Sequence[DescribeBackupResponse] = ()
+    # The URL of each broker that has a bucket.
+    bucket_urls: Mapping[int, str] = field(default_factory=dict)
+    # The brokers without a bucket, if any topic is tiered.
+    lacking_bucket: Sequence[int] = ()
+    # For each broker that is configured to encrypt the bucket's objects, the name of that option, which has no effect.
+    ignored_encryption: Mapping[int, str] = field(default_factory=dict)
+    histories: Mapping[int, DescribeHistoryResponse] = field(default_factory=dict)
+    losses: Sequence[TopicLoss] = ()
+    tiers: Mapping[Place, PartitionTiers] = field(default_factory=dict)
+
+
+async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
+    """Collect the state of all brokers. `with_plan` adds the backup, tiers, history, data losses and planned moves."""
+    await cluster.metadata([])
+    # Run both concurrently, so that the waits for an unresponsive broker and a missing controller overlap.
+    quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
+    answer = await cluster.metadata(None)
+    members = {
+        each.node_id: Member(Address(each.host, each.port), each.rack, False) for each in answer.brokers
+    }
+    refusals = await cluster.ask_each(members, lambda node: _refusals(cluster, node))
+    backups = await cluster.ask_each(refusals if with_plan else (), lambda node: _backup(cluster, node))
+    histories = await cluster.ask_each(backups, lambda node: _history(cluster, node))
+    tiers = await tiers_of(cluster, None, backups if any(each.has_tiers for each in backups.values()) else ())
+    can_catch_up = quorum.has_majority and quorum.leader not in cluster.silent
+    moves = await _moves(cluster) if can_catch_up else None
+    plan = await _plan(cluster, quorum.leader) if with_plan and moves is not None else None
+    registered = await fenced_brokers(cluster) | members
+    # DescribeLogDirs lists the topics that ACLs hide from Metadata, but also topics that were just created or deleted.
+    # `undescribable` below distinguishes the two cases.
+    unlisted = {topic for disk in disks.values() for topic, _ in disk.sizes}
+    unlisted -= {each.name for each in answer.topics}
+    unseen = frozenset(() if quorum.is_denied else registered.keys() - disks.keys())
+    return Survey(
+        members=dict(sorted(registered.items())),
+        topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
+        quorum=quorum,
+        controller=cluster.controller_id if quorum.leader is None and quorum.has_majority else quorum.leader,
+        silent=frozenset(cluster.silent.keys() & members),
+        stopping=frozenset(node for node, each in refusals.items() if each.is_stopping),
+        min_in_sync=await _min_in_sync(cluster, answer.topics),
+        refusals={(each.topic, each.partition): each for some in refusals.values() for each in some.refusals},
+        demotions={each.broker_id: each.reason for some in refusals.values() for each in some.demotions},
+        above_share={node: each.above_share for node, each in refusals.items() if each.above_share},
+        saturations={node: each.saturation for node, each in refusals.items() if each.saturation},
+        disks=disks,
+        hidden_topics=frozenset(await undescribable(cluster, sorted(unlisted))),
+        unseen_brokers=unseen if unseen and await can_hide_topics(cluster) else frozenset(),
+        moves=moves or {},
+        plan=plan or DescribeMovesResponse(),
+        backups=[each for each in backups.values() if each.url],
+        bucket_urls={node: each.url for node, each in backups.items() if each.url},
+        ignored_encryption={
+            node: each.ignored_encryption for node, each in backups.items() if each.ignored_encryption
+        },
+        lacking_bucket=sorted(node for node, each in backups.items() if each.needs_bucket),
+        histories=histories,
+        losses=await lost_partitions(cluster) if with_plan else (),
+        tiers=tiers,
+    )
+
+
+async def rooms(cluster: Cluster) -> dict[int, int]:
+    """Return the bytes of new replicas that each broker has room for. Only kbroker 0.15 or later reports this."""
+    answers = await cluster.ask_each(list(cluster.brokers), lambda node: _refusals(cluster, node))
+    return {node: each.room_bytes for node, each in answers.items() if each.room_bytes >= 0}
+
+
+async def _quorum(cluster: Cluster) -> Quorum:
+    """Describe the metadata quorum.
+
+    Metadata is not enough, because it reports a controller even without a quorum leader.
+    """
+    log = TopicData(topic_name=CLUSTER_METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])
+    for pause in (0.0, ELECTION_SECONDS):
+        await asyncio.sleep(pause)
+        connection = await cluster.any()
+        if not connection.offers(DescribeQuorumRequest):
+            return Quorum()
+        answer = await connection.ask(DescribeQuorumRequest(topics=[log]))
+        if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            return Quorum(is_denied=True)
+        part = next((part for topic in answer.topics for part in topic.partitions), None)
+        if part is None or part.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
+            return Quorum()
+        if not part.error_code:
+            voters = frozenset(each.replica_id for each in part.current_voters)
+            return Quorum(
+                True, part.leader_id, voters, are_brokers=connection.offers(DescribeRefusalsRequest)
+            )
+    return Quorum(False, None, frozenset(each.node_id for each in answer.nodes) or None)
+
+
+async def fenced_brokers(cluster: Cluster) -> dict[int, Member]:
+    """Return the registered brokers that Metadata leaves out."""
+    connection = await cluster.any()
+    if connection.versions.get(DescribeClusterRequest.API_KEY, (0, 0))[1] < WITH_FENCED_BROKERS:
+        return {}
+    answer = await connection.ask(DescribeClusterRequest(include_fenced_brokers=True))
+    return {
+        each.broker_id: Member(Address(each.host, each.port), each.rack, True)
+        for each in answer.brokers
+        if each.is_fenced
+    }
+
+
+async def _refusals(cluster: Cluster, node: int) -> DescribeRefusalsResponse:
+    connection = await cluster.broker(node)
+    if not connection.offers(DescribeRefusalsRequest):
+        return DescribeRefusalsResponse()
+    answer: DescribeRefusalsResponse = await connection.ask(DescribeRefusalsRequest())
+    return answer
+
+
+async def _backup(cluster: Cluster, node: int) -> DescribeBackupResponse:
+    connection = await cluster.broker(node)
+    if not connection.offers(DescribeBackupRequest):
+        return DescribeBackupResponse()
+    answer: DescribeBackupResponse = await connection.ask(DescribeBackupRequest())
+    return answer
+
+
+async def _history(cluster: Cluster, node: int) -> DescribeHistoryResponse:
+    connection = await cluster.broker(node)
+    if not connection.offers(DescribeHistoryRequest):
+        return DescribeHistoryResponse()
+    answer: DescribeHistoryResponse = await connection.ask(DescribeHistoryRequest())
+    return answer
+
+
+async def lost_partitions(cluster: Cluster) -> list[TopicLoss]:
+    """Return the reported data losses that an operator has not accepted yet."""
+    connection = await cluster.any()
+    if not connection.offers(DescribeLostPartitionsRequest):
+        return []
+    return list((await connection.ask(DescribeLostPartitionsRequest())).losses)
+
+
+async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, MinInSync]:
+    """Return min.insync.replicas of the replicated topics. With a single replica, the effective value is always 1."""
+    names = [
+        topic.name or "" for topic in topics if any(len(part.replica_nodes) > 1 for part in topic.partitions)
+    ]
+    if not names:
+        return {}
+    resources = [
+        DescribeConfigsResource(
+            resource_type=TOPIC, resource_name=name, configuration_keys=["min.insync.replicas"]
+        )
+        for name in names
+    ]
+    answer = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
+    denied = {
+        result.resource_name: MinInSync(is_denied=True)
+        for result in answer.results
+        if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    }
+    return denied | {
+        result.resource_name: MinInSync(int(config.value or 1), config.config_source != DEFAULT_CONFIG)
+        for result in answer.results
+        for config in result.configs
+    }
+
+
+async def _moves(cluster: Cluster) -> dict[Place, OngoingPartitionReassignment] | None:
+    connection = await cluster.any()
+    if not connection.offers(ListPartitionReassignmentsRequest):
+        return {}
+    try:
+        answer = await connection.ask(ListPartitionReassignmentsRequest(), within=cluster.short_wait_seconds)
+    except Silent:  # the quorum has probably just lost its majority
+        return None
+    return {(topic.name, each.partition_index): each for topic in answer.topics for each in topic.partitions}
+
+
+async def _plan(cluster: Cluster, controller: int | None) -> DescribeMovesResponse | None:
+    async def ask(node: int) -> DescribeMovesResponse | None:
+        connection = await cluster.broker(node)
+        if not connection.offers(DescribeMovesRequest):
+            return None
+        answer: DescribeMovesResponse = await connection.ask(DescribeMovesRequest())
+        return None if answer.error_code else answer
+
+    answers = await cluster.ask_each([node for node in cluster.brokers if node == controller], ask)
+    return next(iter(answers.values()), None)

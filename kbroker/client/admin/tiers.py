@@ -1,0 +1,47 @@
+"""Describes the local and remote parts of tiered partitions. Apache Kafka and older kbroker versions report none."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.connection import Connection
+from kbroker.client.errors import raise_error
+from kbroker.protocol.messages.own import DescribeTiersRequest, PartitionTiers, TopicTiers
+
+
+async def tiers_of(
+    cluster: Cluster, topics: list[str] | None, nodes: Iterable[int]
+) -> dict[Place, PartitionTiers]:
+    """Return the tiered partitions of some topics, or of all, whose leaders are among `nodes` and respond."""
+
+    async def ask(node: int) -> list[TopicTiers]:
+        return await _ask(await cluster.broker(node), topics)
+
+    responses = await cluster.ask_each(cluster.brokers.keys() & nodes, ask)
+    return {
+        (topic.name, part.partition): part
+        for some in responses.values()
+        for topic in some
+        for part in topic.partitions
+    }
+
+
+async def may_be_remote(leader: Connection, place: Place, offset: int) -> bool:
+    """Return whether an offset may exist only in the bucket.
+
+    Also True if the broker no longer leads the tiered partition.
+    """
+    return any(
+        all(offset < each.local_start for each in topic.partitions if each.partition == place[1])
+        for topic in await _ask(leader, [place[0]])
+    )
+
+
+async def _ask(connection: Connection, topics: list[str] | None) -> list[TopicTiers]:
+    if not connection.offers(DescribeTiersRequest):
+        return []
+    response = await connection.ask(DescribeTiersRequest(topics=topics))
+    raise_error(response)
+    return list(response.topics)

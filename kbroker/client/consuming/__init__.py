@@ -1,0 +1,1 @@
+"""Reads records from a cluster, with or without a consumer group."""

@@ -1,0 +1,1 @@
+"""Evaluates a cluster's health and load."""

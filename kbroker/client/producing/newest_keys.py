@@ -1,0 +1,137 @@
+"""Samples a topic's newest keys, so that a producer can follow the partitioner that placed them.
+
+A topic does not store its producers' partitioner, so its last records must tell. `partitioners.Evidence` makes the
+choice. The sampling must neither fail nor hold up a write:
+
+- It reads a small sample, with one Fetch for each of a few leaders. Only if that sample has keys that neither point to
+  murmur2 nor suffice for CRC32, it reads a larger one.
+- It reads nothing without READ on the topic, because a refused Fetch would be audited and counted as a denial.
+- After an error or a timeout, it judges what has arrived, and marks the evidence as late.
+
+Tombstones count only if the sample has no other keys, because a tombstone that was sent with the wrong hash does not show
+where the values are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, Place, is_denied, offsets_at
+from kbroker.client.cluster import Cluster
+from kbroker.client.consuming.batches import body_of
+from kbroker.client.consuming.fetch_results import FetchPosition, FetchResult, fetch_request
+from kbroker.client.consuming.fetching import fetch
+from kbroker.client.errors import ClientError
+from kbroker.client.producing.partitioners import MURMUR2, Evidence, evidence_in
+from kbroker.client.tasks import all_of
+from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.protocol.records import Record, decode_body
+from kbroker.security.acls import Operation
+
+# The longest time for which the sampling may delay the first produced record, for example if a leader hangs.
+SECONDS_MAX = 3.0
+# The limits of the sample: the leaders to query, the partitions per leader whose offsets are listed, and the non-empty
+# partitions per leader that are read.
+LEADERS_MAX, ASKED_PARTITIONS_MAX, READ_PARTITIONS_MAX = 3, 100, 8
+# The size limit of one decompressed batch.
+DECOMPRESSED_BYTES_MAX = 4 << 20
+
+
+class _Depth(NamedTuple):
+    """The size of a sample."""
+
+    records: int  # per partition; reading begins this many offsets before the end
+    fetch_bytes: int  # the size limit of a Fetch response, which its first batch may exceed
+
+
+_SMALL, _LARGE = _Depth(16, 256 << 10), _Depth(512, 4 << 20)
+
+
+async def evidence_of(cluster: Cluster, topic: str) -> Evidence:
+    """Return the evidence in a topic's newest keys. It is empty if the topic has one partition, or may not be read."""
+    sample = _Sample(cluster, topic)
+    try:
+        async with asyncio.timeout(SECONDS_MAX):
+            await sample.take()
+    except (TimeoutError, ClientError, KafkaError, ProtocolError):
+        sample.is_late = True
+    return sample.evidence()
+
+
+class _Sample:
+    """The keys that have been read from a topic so far, each with its partition."""
+
+    def __init__(self, cluster: Cluster, topic: str) -> None:
+        self._cluster, self._topic = cluster, topic
+        self._partitions = 0
+        self._offsets: dict[int, dict[Place, range]] = {}  # of the partitions to read, by leader
+        self.values: set[tuple[bytes | None, int]] = set()
+        self._tombstones: set[tuple[bytes | None, int]] = set()
+        self.is_late = False
+
+    def evidence(self) -> Evidence:
+        found = evidence_in(self.values, self._partitions)
+        if not found.keys:
+            found = evidence_in(self._tombstones, self._partitions)
+        return found._replace(is_late=self.is_late)
+
+    async def take(self) -> None:
+        [found] = (await self._cluster.metadata([self._topic], operations=True)).topics
+        self._partitions = len(found.partitions)
+        if self._partitions < 2 or is_denied(found, Operation.READ):
+            return
+        led: dict[int, list[int]] = defaultdict(list)
+        for each in sorted(found.partitions, key=lambda each: each.partition_index):
+            if each.leader_id >= 0:
+                led[each.leader_id].append(each.partition_index)
+            else:
+                self.is_late = True
+        await all_of(self.begin(leader, indexes) for leader, indexes in islice(led.items(), LEADERS_MAX))
+        of_values = evidence_in(self.values, self._partitions)
+        is_undecided = of_values.partitioner == MURMUR2 and of_values.only_murmur2 <= of_values.only_crc32
+        if is_undecided and (of_values.keys or self._tombstones):
+            await all_of(
+                self._read(leader, _LARGE)
+                for leader, offsets in self._offsets.items()
+                if any(len(each) > _SMALL.records for each in offsets.values())
+            )
+
+    async def begin(self, leader: int, indexes: list[int]) -> None:
+        """Choose some of a leader's partitions, and read the small sample from them."""
+        places = [(self._topic, each) for each in indexes[:ASKED_PARTITIONS_MAX]]
+        starts, ends = await all_of(
+            offsets_at(self._cluster, dict.fromkeys(places, at)) for at in (EARLIEST, LATEST)
+        )
+        offsets = ((place, range(starts[place].offset, ends[place].offset)) for place in places)
+        if filled := dict(islice((each for each in offsets if each[1]), READ_PARTITIONS_MAX)):
+            self._offsets[leader] = filled
+            await self._read(leader, _SMALL)
+
+    async def _read(self, leader: int, depth: _Depth) -> None:
+        wanted = {
+            place: FetchPosition(offsets[-depth.records :].start)
+            for place, offsets in self._offsets[leader].items()
+        }
+        request = fetch_request(wanted, depth.fetch_bytes, partition_bytes=depth.fetch_bytes // 4)
+        parts = (await fetch(await self._cluster.broker(leader), request)).values()
+        if any(part.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED for part in parts):
+            return
+        # A response has no records if the client is throttled, or if the records are still loading from a bucket.
+        self.is_late |= not any(part.records for part in parts)
+        for part in parts:
+            try:
+                for each in islice(_newest_batch_first(part), depth.records):
+                    (self._tombstones if each.value is None else self.values).add((each.key, part.place[1]))
+            except (ClientError, KafkaError, ProtocolError):
+                self.is_late = True
+
+
+def _newest_batch_first(part: FetchResult) -> Iterator[Record]:
+    batches, _ = part.split()
+    for batch in reversed(batches):
+        if not batch.is_control:
+            yield from decode_body(batch, body_of(batch, DECOMPRESSED_BYTES_MAX), name_errors="replace")

@@ -1,0 +1,1 @@
+"""The progress of groups: their lag and status, and resets of their offsets."""

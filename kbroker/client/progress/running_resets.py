@@ -1,0 +1,203 @@
+"""Plans and starts the reset of a group that has members. `reset_outcomes` reports how the reset ends.
+
+The coordinator takes the partitions from their members, writes the offsets, and hands the partitions out again. It
+needs no further request for that, so a client may exit at any time after the start.
+
+The rebalances also interrupt the group's other partitions. A consumer restarts a partition that has no committed offset
+at its `auto.offset.reset`, which by default skips the unread records. So each such partition needs an offset first:
+
+- A partition that has never held a record gets offset 0, which neither skips nor repeats anything.
+- For any other partition, only the consumer knows its position. The user chooses a position, and the partition becomes
+  part of the reset.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+
+from kbroker.client.admin.partial_changes import listed_places
+from kbroker.client.admin.positions import END, Position, offsets_of
+from kbroker.client.admin.topics_and_configs import Place
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ClientError, Disconnected
+from kbroker.client.progress.reset_outcomes import Move, Started, ask_coordinator
+from kbroker.client.progress.resets import Reset, effect_of_move
+from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import (
+    RESET_PARTITIONS_MAX,
+    RESET_RESPONSE_SECONDS,
+    ResetAction,
+    ResetOffset,
+    ResetPlace,
+    ResetRunningGroupRequest,
+    ResetRunningGroupResponse,
+    ResetState,
+)
+
+REBALANCES = (
+    "the reset rebalances the running group, and a member that does not respond within "
+    f"{RESET_RESPONSE_SECONDS} seconds is removed"
+)
+_REFUSALS = (ResetState.UNSUPPORTED, ResetState.BUSY, ResetState.UNCOMMITTED, ResetState.PASSED)
+
+
+class OutdatedPreview(ClientError):
+    """The group has changed in a way that the preview did not show, so the reset was not started."""
+
+
+async def can_reset_running(cluster: Cluster, group: str, plan: Reset) -> bool:
+    """Return whether the group could be reset while it runs, at most after a choice for uncommitted partitions."""
+    try:
+        response = await _validate(cluster, group, plan.old, plan.new)
+    except (KafkaError, ClientError):
+        return False
+    return response is not None and _obstacle_in(response, group) is None
+
+
+async def plan_running_reset(
+    cluster: Cluster, group: str, plan: Reset, *, is_shift: bool, uncommitted: Position | None = None
+) -> Reset:
+    """Turn the plan for a group that has members into a plan that does not need them to stop. Changes nothing.
+
+    `uncommitted` is the position for the other assigned partitions that have records but no committed offset. Without
+    it, such partitions are an obstacle. So is a coordinator that cannot reset a running group.
+    """
+    if len(plan.new) > RESET_PARTITIONS_MAX:
+        return plan._replace(obstacle=_too_large(group))
+    response = await _validate(cluster, group, plan.old, plan.new)
+    if response is None:
+        return plan._replace(obstacle=f"{plan.obstacle}, because this broker cannot reset a running group")
+    if obstacle := _obstacle_in(response, group):
+        return plan._replace(obstacle=obstacle)
+    if is_shift:
+        return plan._replace(
+            obstacle=f"the offsets of group {group} keep changing while it runs, so they cannot be shifted. "
+            "Specify the new position instead"
+        )
+    never_written, with_records = await _split_uncommitted(cluster, response)
+    if with_records and uncommitted is None:
+        return plan._replace(obstacle=_may_skip(group, with_records), uncommitted=with_records)
+    added = await offsets_of(cluster, with_records, uncommitted) if with_records and uncommitted else {}
+    notices = [*plan.notices, REBALANCES]
+    if never_written:
+        notices.append(
+            f"the reset also commits offset 0 in {listed_places(never_written)}, where nothing has been "
+            "written or committed yet, so that the rebalances cannot skip a first record"
+        )
+    new = plan.new | added
+    is_too_large = max(len(new), len(never_written)) > RESET_PARTITIONS_MAX
+    return plan._replace(new=new, obstacle=_too_large(group) if is_too_large else None, notices=notices)
+
+
+async def start_running_reset(
+    cluster: Cluster, group: str, old: Mapping[Place, int], new: Mapping[Place, int]
+) -> Started:
+    """Start to move a running group from the previewed offsets `old` to `new`, and return without waiting.
+
+    Raises OutdatedPreview, or another ClientError or a KafkaError, only if nothing was changed.
+    """
+    checked = await _validate(cluster, group, old, new)
+    if checked is None:
+        raise _cannot_withhold(group)
+    never_written, _ = await _split_uncommitted(cluster, checked)
+    started = Started(group, uuid.uuid4().hex, {place: Move(old.get(place), new[place]) for place in new})
+    request = _request(ResetAction.START, group, old, new)
+    request.reset_id = bytes.fromhex(started.id)
+    request.never_written = [ResetPlace(topic=topic, partition=index) for topic, index in never_written]
+    may_have_started = False
+
+    async def start() -> None:
+        nonlocal may_have_started
+        try:
+            response = await ask_coordinator(cluster, request)
+        except Disconnected:
+            may_have_started = True
+            raise
+        if response is None:
+            raise _cannot_withhold(group)
+        if response.state in _REFUSALS:
+            raise _refusal(response, started, never_written)
+
+    try:
+        await cluster.retry(start)
+    except (KafkaError, ClientError):
+        # After a lost response, a later refusal does not show that nothing was changed. The outcome will tell.
+        if not may_have_started:
+            raise
+    return started
+
+
+async def _validate(
+    cluster: Cluster, group: str, old: Mapping[Place, int], new: Mapping[Place, int]
+) -> ResetRunningGroupResponse | None:
+    request = _request(ResetAction.VALIDATE, group, old, new)
+    return await cluster.retry(lambda: ask_coordinator(cluster, request))
+
+
+def _request(
+    action: ResetAction, group: str, old: Mapping[Place, int], new: Mapping[Place, int]
+) -> ResetRunningGroupRequest:
+    offsets = [
+        ResetOffset(topic=place[0], partition=place[1], offset=offset, previewed_offset=old.get(place, -1))
+        for place, offset in sorted(new.items())
+    ]
+    return ResetRunningGroupRequest(group_id=group, action=action, offsets=offsets)
+
+
+async def _split_uncommitted(
+    cluster: Cluster, response: ResetRunningGroupResponse
+) -> tuple[list[Place], list[Place]]:
+    """Return the uncommitted partitions that have never held a record, and those that have."""
+    places = sorted((each.topic, each.partition) for each in response.uncommitted)
+    if not places:
+        return [], []
+    await cluster.metadata(sorted({topic for topic, _ in places}))  # all leaders with one request
+    ends = await offsets_of(cluster, places, END)
+    return [place for place in places if not ends[place]], [place for place in places if ends[place]]
+
+
+def _obstacle_in(response: ResetRunningGroupResponse, group: str) -> str | None:
+    """Return the message for a refusal that a new preview would not resolve, or None."""
+    if response.state == ResetState.UNSUPPORTED:
+        return f"group {group} cannot be reset while it runs, because {response.reason}. Stop its consumers first"
+    if response.state == ResetState.BUSY:
+        return f"another reset of group {group} is in progress. Try again when that reset has ended"
+    return None
+
+
+def _refusal(
+    response: ResetRunningGroupResponse, started: Started, never_written: Sequence[Place]
+) -> ClientError:
+    if obstacle := _obstacle_in(response, started.group):
+        return ClientError(obstacle)
+    if response.state == ResetState.UNCOMMITTED:
+        places = {(each.topic, each.partition) for each in response.uncommitted}.difference(never_written)
+        return OutdatedPreview(_may_skip(started.group, sorted(places)))
+    passed = [
+        f"in {each.topic}-{each.partition} it has committed {each.old_offset}, so the reset now "
+        f"{effect_of_move(each.old_offset, each.offset)}"
+        for each in response.partitions
+        if (started.moves[each.topic, each.partition].old or 0) <= each.offset < each.old_offset
+    ]
+    return OutdatedPreview(f"group {started.group} has already passed the new offset: {'; '.join(passed)}")
+
+
+def _may_skip(group: str, places: Sequence[Place]) -> str:
+    return (
+        f"group {group} has no committed offset in {listed_places(places)}, so the rebalances of the reset "
+        "could make its consumers skip records there"
+    )
+
+
+def _too_large(group: str) -> str:
+    return (
+        f"a running group can be reset in at most {RESET_PARTITIONS_MAX:,} partitions at a time. Stop the "
+        f"consumers of group {group} first"
+    )
+
+
+def _cannot_withhold(group: str) -> ClientError:
+    return ClientError(
+        f"the coordinator of group {group} cannot reset a running group. Stop its consumers first"
+    )

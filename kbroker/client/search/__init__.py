@@ -1,0 +1,1 @@
+"""Browses and filters a topic's records, for the console and for `kbroker consume`."""

@@ -1,0 +1,1 @@
+"""Small parsers and formatters of text, which the broker and the tools share. They do no I/O."""
