@@ -203,7 +203,7 @@ class Scheduler:
             for _ in range(count):
                 try:
                     queue.waiting.popleft()()
-                except Exception as error:  # noqa: BLE001 - a door: the other jobs go on
+                except Exception as error:  # noqa: BLE001 - an error boundary: the other jobs go on
                     self.broken(queue.name, error)
                 self.items += 1
                 if self.items >= items_max or self.now() >= until:
@@ -466,7 +466,7 @@ class JobGroup:
             yield from pause()
             try:
                 yield from do_round() or ()
-            except Exception as error:  # noqa: BLE001 - a door: the next round runs
+            except Exception as error:  # noqa: BLE001 - an error boundary: the next round runs
                 self._queue.report(error)
 
     def cancel(self) -> None:

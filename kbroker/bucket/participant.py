@@ -355,7 +355,7 @@ class BackupParticipant:
                 Unsealed(*tiered[each.key], each) for each in entries if each.key in tiered and not each.lack
             ]:
                 result = yield from self._with_seals(session, result, due, losses, request.number)
-        except Exception as error:  # noqa: BLE001 - a door: the controller gets the error, and the point is partial
+        except Exception as error:  # noqa: BLE001 - an error boundary: the controller gets the error
             if not isinstance(error, OSError):
                 self._context.queue.report(error)
             return session.end_upload(Uploaded(f"has failed to upload: {error!r}"))

@@ -221,7 +221,7 @@ class Receiver:
         except AGAIN:
             if self._tls and self._stream.wants_write():
                 self._watch()
-        except Exception as error:  # noqa: BLE001 - a door: the loop calls this, and one connection must not end it
+        except Exception as error:  # noqa: BLE001 - an error boundary: one connection must not end the event loop
             return self.close(error)
         if len(self._responses.waiting) >= UNANSWERED_MAX and self._responses.open:
             self._watch()

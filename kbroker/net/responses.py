@@ -225,7 +225,7 @@ class ResponseQueue(Sender, BulkConnection):
         self.scheduled = True
         try:
             self._send_ready(was_full=True)
-        except Exception as error:  # noqa: BLE001 - a door: the loop calls this, and one connection must not end it
+        except Exception as error:  # noqa: BLE001 - an error boundary: one connection must not end the event loop
             self.close(error)
 
     def send_out(self) -> None:

@@ -185,7 +185,7 @@ class SelectorNet:
                         self._hung_up(fd, ours)
                 if event & _WRITABLE and write is not None and calls.get(fd) is ours:
                     write()
-            except Exception as error:  # noqa: BLE001 - a door: one socket's failure is its own
+            except Exception as error:  # noqa: BLE001 - an error boundary: one socket's failure is its own
                 self._broke_at(fd, error)
         return theirs
 

@@ -120,7 +120,7 @@ class _Pool:
             error: BaseException | None = None
             try:
                 result = work()
-            except BaseException as raised:  # noqa: BLE001 - a door: whoever asked for the work learns of it in `done`
+            except BaseException as raised:  # noqa: BLE001 - an error boundary: `done` receives the error
                 error = raised
             self._unfinished.pop()
             self._owner.work_ended(done, result, error)

@@ -83,7 +83,7 @@ class Logger:
             fields = self._fields | fields
         try:
             _outlet(self.component, level, event, fields, error)
-        except Exception:  # noqa: BLE001 - a door: the line is written again, with its values as text
+        except Exception:  # noqa: BLE001 - an error boundary: the line is written again, with its values as text
             with suppress(Exception):  # ignore a failing log destination, because it cannot be reported
                 _outlet(self.component, level, event, {name: _text(fields[name]) for name in fields}, error)
 
@@ -91,7 +91,7 @@ class Logger:
 def _text(value: object) -> str:
     try:
         return str(value)
-    except Exception as error:  # noqa: BLE001 - a door: the line names the error in the value's place
+    except Exception as error:  # noqa: BLE001 - an error boundary: the line shows the error instead of the value
         return f"<{type(value).__name__}:{type(error).__name__}>"
 
 

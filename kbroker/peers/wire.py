@@ -142,7 +142,7 @@ class Wire:
             self._read()
         except AGAIN:
             pass
-        except Exception as error:  # noqa: BLE001 - a door: the loop calls this, and one link must not end it
+        except Exception as error:  # noqa: BLE001 - an error boundary: one link must not end the event loop
             self.failed(error)
 
     def _shake_hands(self) -> bool:

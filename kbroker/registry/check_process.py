@@ -30,7 +30,7 @@ def serve() -> None:
             sys.exit(str(error))
         except SchemaError as error:
             reason = str(error)
-        except Exception as error:  # noqa: BLE001 - a door: one schema must not end the check of the others
+        except Exception as error:  # noqa: BLE001 - an error boundary: the other schemas are still checked
             reason = repr(error)
         try:
             os.write(sys.stdout.fileno(), f"{json.dumps(reason[:REASON_CHARACTERS_MAX])}\n".encode())

@@ -258,7 +258,7 @@ class Dispatcher:
         except ProtocolError:
             _count_failure(meter, arrived, ErrorCode.INVALID_REQUEST)
             raise
-        except Exception as error:  # noqa: BLE001 - a door: one request's failure ends its connection, nothing else
+        except Exception as error:  # noqa: BLE001 - an error boundary: a failed request closes only its connection
             self._failed(connection, call, row, meter, arrived, error)
             return None
         if began:

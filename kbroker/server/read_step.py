@@ -152,7 +152,7 @@ class ReadStep(Settler):
             return
         try:
             reader.look()
-        except Exception as error:  # noqa: BLE001 - a door: timers and the ends of threads call this
+        except Exception as error:  # noqa: BLE001 - an error boundary: timers and the ends of threads call this
             reader.failed(error)
 
 

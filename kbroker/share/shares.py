@@ -448,5 +448,5 @@ def _expire(owner: AlarmOwner) -> None:
     share = cast("SharePartition", owner)
     try:
         share.expire()
-    except Exception as error:  # noqa: BLE001 - a door: others have alarms too
+    except Exception as error:  # noqa: BLE001 - an error boundary: others have alarms too
         share.failed(error)

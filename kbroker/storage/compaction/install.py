@@ -186,7 +186,7 @@ class Installation:
             try:
                 yield in_thread(context.threads, context.disk.sync_dir, folder.path)
                 return not folder.deleted
-            except Exception as error:  # noqa: BLE001 - a door (error boundary) for the thread's work
+            except Exception as error:  # noqa: BLE001 - an error boundary for the thread's work
                 if folder.deleted:
                     return False
                 if not isinstance(error, NotOpened):
