@@ -345,7 +345,7 @@ class Provisioner:
                     await applying.apply(
                         self._cluster, step, some, self._state, self._passwords.found, self.progress
                     )
-                except applying.Denied as error:
+                except applying.ChangeDenied as error:
                     right = rights.right_for(error.change, error.code)
                     raise ClientError(self._denial(error.change, [right])) from None
 
