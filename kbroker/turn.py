@@ -33,7 +33,7 @@ class Writer(Protocol):
     def failed(self, error: BaseException) -> None: ...
 
 
-class Borrower(Protocol):
+class BufferHolder(Protocol):
     """An object that holds views of the reusable receive buffer, such as a log with unwritten batches."""
 
     __slots__ = ()
@@ -96,7 +96,7 @@ class Turn:
     __slots__ = (
         "_bulk_connections",
         "_shares_ended_at",
-        "borrowers",
+        "buffer_holders",
         "busy",
         "monotonic",
         "on_broken",
@@ -120,7 +120,7 @@ class Turn:
         self.sends: list[Sender] = []
         # The objects that keep views of the receive buffer in order to write several batches with one call. None while
         # views are not allowed.
-        self.borrowers: list[Borrower] | None = None
+        self.buffer_holders: list[BufferHolder] | None = None
         self.monotonic: Callable[[], float] = _no_time  # the loop's clock
         self._bulk_connections: deque[BulkConnection] = deque()
         # The time at which `_give_shares` last finished with bulk connections still waiting, or 0 if none were.
@@ -143,17 +143,17 @@ class Turn:
 
     def lend(self) -> None:
         """Allow views of the receive buffer to be kept. The caller must not change the buffer until `take_back`."""
-        assert self.borrowers is None, "a buffer was lent and not taken back"
-        self.borrowers = []
+        assert self.buffer_holders is None, "a buffer was lent and not taken back"
+        self.buffer_holders = []
 
     def take_back(self) -> None:
-        """Make all borrowers release their views of the receive buffer, so that it can be reused."""
-        borrowers, self.borrowers = self.borrowers, None
-        for borrower in borrowers or ():
+        """Make all holders release their views of the receive buffer, so that it can be reused."""
+        holders, self.buffer_holders = self.buffer_holders, None
+        for holder in holders or ():
             try:
-                borrower.return_views()
+                holder.return_views()
             except Exception as error:
-                self._fail(borrower, error)
+                self._fail(holder, error)
 
     def write(self, item: Writer) -> None:
         """Call `item.write_out()` at the end of this loop iteration."""
@@ -191,7 +191,7 @@ class Turn:
             self.wake()
 
     def _fail(
-        self, item: Writer | Borrower | Syncer | Settler | Sender | BulkConnection, error: BaseException
+        self, item: Writer | BufferHolder | Syncer | Settler | Sender | BulkConnection, error: BaseException
     ) -> None:
         try:
             item.failed(error)

@@ -19,8 +19,8 @@ Modules
 - On the controller, `scheduler` decides when a backup begins. `on_demand`, `early_backups` and `shutdown` request extra
   backups. `runner` takes a backup, using `offset_snapshot` and `points`. `sweep` deletes old points, whose age is
   measured by `running_time`.
-- Also on the controller, `borrower` copies archives from former prefixes, and `audit` finds lost objects. Both report
-  to `lost_objects`. `prefix` decides whether the cluster may move to another prefix.
+- Also on the controller, `prefix_copier` copies archives from former prefixes, and `audit` finds lost objects. Both
+  report to `lost_objects`. `prefix` decides whether the cluster may move to another prefix.
 - On every broker, `participant` serves the controller's calls. `uploader` reads `pieces` of the logs as `planner`
   decides, and `sender` stores them. `pins` and `unsaved` delay compaction. `repair` rebuilds a lost chunk of an
   archive, and `damage` and `skipping` let an upload continue past a damaged batch. `shutdown_reporter` asks whether the

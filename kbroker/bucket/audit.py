@@ -77,7 +77,7 @@ class _Listing(NamedTuple):
     number: int  # the sequence number, assigned when the listing begins
     newest: Point
     # The archives to check, or None while archives are being copied from the cluster's former prefixes. The copy job
-    # (`Borrower`) reports lost objects during that time.
+    # (`PrefixCopier`) reports lost objects during that time.
     archives: list[Archive] | None
     seal_count: int
     stored: ObjectSizes

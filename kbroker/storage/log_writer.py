@@ -40,7 +40,7 @@ from typing import TYPE_CHECKING, Final, Protocol, cast
 from kbroker.seams import PooledBuffer
 from kbroker.storage.flushing.unsynced import FlushedLog, Unsynced
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN, SMALL_WRITE_BYTES_MAX, Write
-from kbroker.turn import Borrower, Writer
+from kbroker.turn import BufferHolder, Writer
 
 if TYPE_CHECKING:
     from kbroker.errors import KafkaError
@@ -101,7 +101,7 @@ class WrittenLog(FlushedLog, Protocol):
         """Roll back the batches that are not readable yet after a failed write, and return the client's error."""
 
 
-class LogWriter(Writer, Borrower):
+class LogWriter(Writer, BufferHolder):
     """Queues and writes the batches between offset `readable` and the log end offset."""
 
     __slots__ = (
@@ -112,8 +112,8 @@ class LogWriter(Writer, Borrower):
         "_derived",
         "_draining",
         "_end",
+        "_holds_views",
         "_in_flight",
-        "_is_borrowing",
         "_is_scheduled",
         "_journal",
         "_log",
@@ -165,7 +165,7 @@ class LogWriter(Writer, Borrower):
 
         # Whether the `Turn` will call `return_views` before the receive buffer is reused. Until that call, queued
         # batches may be views of the buffer.
-        self._is_borrowing = False
+        self._holds_views = False
 
     # -- choosing the write route and the file to sync
 
@@ -226,7 +226,7 @@ class LogWriter(Writer, Borrower):
         else:
             self._batches.append(batch.view)
             self._cheapest_route = _DIRECT
-            self._borrow_buffer()
+            self._hold_views()
         if self._cheapest_route == _BY_THREAD:
             self._count_backlog()
 
@@ -251,20 +251,20 @@ class LogWriter(Writer, Borrower):
             self._is_scheduled = True
             self._turn.write(self)
 
-    def _borrow_buffer(self) -> None:
-        borrowers = self._turn.borrowers
+    def _hold_views(self) -> None:
+        holders = self._turn.buffer_holders
         # Write now, because the caller may reuse the batch's buffer as soon as `append` returns.
-        if borrowers is None:
+        if holders is None:
             self.write_now()
-        elif not self._is_borrowing:
-            self._is_borrowing = True
-            borrowers.append(self)
+        elif not self._holds_views:
+            self._holds_views = True
+            holders.append(self)
 
     # -- stage 2: the write
 
     def return_views(self) -> None:
         """Write the queued batches if they refer to the receive buffer. The `Turn` calls this before reusing the buffer."""
-        self._is_borrowing = False
+        self._holds_views = False
         if self._cheapest_route == _DIRECT:
             self._write_queue()
 

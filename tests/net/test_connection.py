@@ -55,7 +55,7 @@ def test_several_frames_of_one_read_are_handed_over_in_order_and_answered_by_one
     assert 1 == wire.sock.sends
 
 
-class Borrower:
+class BufferHolder:
     """An item that keeps views of the receive buffer until `return_views` is called."""
 
     def __init__(self) -> None:
@@ -65,13 +65,13 @@ class Borrower:
         self.returned += 1
 
 
-def borrowing(borrower, results):
+def holding(holder, results):
     def serve(wire, body):
-        borrowers = wire.turn.borrowers
-        results.append(borrowers is not None)
-        if borrowers is not None:
-            borrowers.append(borrower)
-        assert not borrower.returned
+        holders = wire.turn.buffer_holders
+        results.append(holders is not None)
+        if holders is not None:
+            holders.append(holder)
+        assert not holder.returned
         if body == TWO:
             raise ProtocolError("a frame that is refused")
         return body
@@ -81,19 +81,19 @@ def borrowing(borrower, results):
 
 @pytest.mark.parametrize("frames", [[ONE, ONE], [ONE, TWO, ONE]])
 def test_views_of_several_frames_are_allowed_until_the_last_one_is_handled_or_one_fails(frames):
-    borrower, lent = Borrower(), []
-    wire = Wire(borrowing(borrower, lent))
+    holder, lent = BufferHolder(), []
+    wire = Wire(holding(holder, lent))
 
     wire.arrive(b"".join(map(frame, frames)))
 
     assert [True, True] == lent
-    assert 2 == borrower.returned
-    assert wire.turn.borrowers is None
+    assert 2 == holder.returned
+    assert wire.turn.buffer_holders is None
 
 
 def test_views_of_a_single_frame_are_not_allowed_after_its_handler():
     lent = []
-    wire = Wire(borrowing(Borrower(), lent))
+    wire = Wire(holding(BufferHolder(), lent))
 
     wire.arrive(frame(ONE))
 
@@ -485,13 +485,13 @@ def test_reading_resumes_after_the_last_of_several_pauses():
 
 def test_resumed_frames_are_not_handled_in_the_middle_of_another_connections_frames():
     """The other frames are in the shared buffer, and logs may still have views of them."""
-    borrower = Borrower()
+    holder = BufferHolder()
     first = Wire(lambda wire, body: wire.connection.pause() if body == ONE else None)
     first.arrive(frame(ONE) + frame(TWO))
 
     def serve(wire, body):
         if body == ONE:
-            wire.turn.borrowers.append(borrower)
+            wire.turn.buffer_holders.append(holder)
         else:
             first.connection.resume()
 
@@ -500,7 +500,7 @@ def test_resumed_frames_are_not_handled_in_the_middle_of_another_connections_fra
     read, _ = second.net.watched[second.sock]
     read()
 
-    assert (1, [ONE]) == (borrower.returned, first.frames)
+    assert (1, [ONE]) == (holder.returned, first.frames)
     first.run()
     assert [ONE, TWO] == first.frames
 

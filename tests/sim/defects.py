@@ -15,7 +15,7 @@ from unittest.mock import Mock, patch
 
 from msgspec.structs import replace
 
-from kbroker.bucket import borrower, participant, pieces, planner, prefix
+from kbroker.bucket import participant, pieces, planner, prefix, prefix_copier
 from kbroker.bucket.archive import inventory
 from kbroker.bucket.archive.sealer import Sealer
 from kbroker.bucket.archive.store import ArchiveStore
@@ -481,7 +481,7 @@ _returns("T5", log_restart, "continues", True)
 _returns("T8", inventory, "archives_in", [])
 _returns("T32", ArchiveStore, "open_outcomes", ())
 _returns("T10", recovered, "_merge", [])
-_returns("T11", borrower._Pass, "_lacks", False)
+_returns("T11", prefix_copier._Pass, "_lacks", False)
 _returns("T11", inventory, "losses_of", [])  # else the audit of `backup now` keeps the former prefix
 _returns("L1", History, "replaces", False)
 _returns("L4", replaced, "mark", None)

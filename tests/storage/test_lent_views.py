@@ -189,8 +189,8 @@ def test_a_failed_log_does_not_lose_the_batches_of_other_logs(broker: Broker) ->
     log = broker.directory.log(TP, TOPIC_ID, config())
 
     broker.turn.lend()
-    assert broker.turn.borrowers is not None
-    broker.turn.borrowers.append(failing)
+    assert broker.turn.buffer_holders is not None
+    broker.turn.buffer_holders.append(failing)
     log.append(batch(LARGE), 1)
     broker.turn.take_back()
 

@@ -235,7 +235,7 @@ class Fetcher(Fetching, LinkUser, Settler):
 
     def _take_answer(self, frame: memoryview, at: int, end: int, parts: int) -> None:
         turn = self._turn
-        if turn.borrowers is not None or end - at <= COPIED_BATCH_BYTES_MAX:
+        if turn.buffer_holders is not None or end - at <= COPIED_BATCH_BYTES_MAX:
             return self._take_parts(frame, at, end, parts)
         # Let the logs use the receive buffer without copying it, so that each partition's batches can be written with one
         # system call. The logs must stop using the buffer at `take_back`.

@@ -343,7 +343,7 @@ class Produce:
         until = 0.0 if is_single else self._context.monotonic() + STEP_SECONDS
         if self._permits is not None and not self._has_permits(self._permits, until):
             return
-        if is_single or turn.borrowers is not None:
+        if is_single or turn.buffer_holders is not None:
             return self._append_some(until)
         # Defer the file writes until all batches are appended, because interleaving them would evict the CPU caches.
         turn.lend()

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf
 
-from kbroker.bucket import audit, borrower, layout
+from kbroker.bucket import audit, layout, prefix_copier
 from kbroker.bucket.sender import REQUESTS_MAX
 from kbroker.bucket.store import BucketUnavailable, ObjectProtected
 from kbroker.config.bucket_url import BucketUrl
@@ -21,7 +21,7 @@ REQUEST_SECONDS = 0.02
 POOLS = {
     "bucket-send": REQUESTS_MAX,
     "bucket-points": 2,
-    "archive-copy": borrower.COPIES_AT_ONCE,
+    "archive-copy": prefix_copier.COPIES_AT_ONCE,
     "archive-sweep": audit.ARCHIVES_AT_ONCE,
     "archive-expiry": tiering.RETENTION_THREADS,
     "archive-checks": tiering.RETENTION_THREADS,

@@ -1,4 +1,4 @@
-"""`Borrower`: copies the objects of archives from the cluster's former prefixes to its own prefix (rule T11).
+"""`PrefixCopier`: copies the objects of archives from the cluster's former prefixes to its own prefix (rule T11).
 
 After a restore, a recovery or a change of `kbroker.bucket.url`, the archives refer to objects that exist only under
 another prefix. These objects are *borrowed*, and readers fetch them from there. The controller copies them under the
@@ -74,7 +74,7 @@ RETRY_SECONDS_MIN, RETRY_SHARE_MAX = 2.0, 0.1
 HOLD_SECONDS = 1.0
 
 
-class Borrower:
+class PrefixCopier:
     """Copies archives from the bucket prefixes that the cluster used before to its current prefix.
 
     It runs on the controller, makes one attempt (a pass) at a time, and keeps the last attempt's error.
