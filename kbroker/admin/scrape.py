@@ -133,7 +133,7 @@ def _storage(sources: Sources) -> Parts:
     yield render(m.JOURNAL_SYNCS, directory.journal.syncs)
     yield render(m.JOURNAL_ASYNC_SYNCS, directory.journal.writer.async_writes)
     yield render(m.JOURNAL_LIVE, directory.journal.live_bytes)
-    yield render(m.TAIL_BYTES, directory.tails.size)
+    yield render(m.WRITE_BUFFER_BYTES, directory.write_buffers.size)
     yield render(m.PARTITION_SYNCS, directory.flusher.own_syncs)
     yield render(m.WRITABLE, _is_writable(directory.health))
     yield render(m.DAMAGED, len(directory.health.damaged))

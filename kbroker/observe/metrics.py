@@ -257,7 +257,7 @@ JOURNAL_LIVE = _storage.add(
     "when this value "
     "approaches kbroker.journal.bytes.",
 )
-TAIL_BYTES = _storage.add(
+WRITE_BUFFER_BYTES = _storage.add(
     Gauge, "kbroker_tail_bytes",
     help="Memory used by recent batches that have not been written to their segments yet, up to 16 MiB. "
     "The journal (write-ahead log) protects these batches against a crash.",

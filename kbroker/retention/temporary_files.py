@@ -49,7 +49,7 @@ class TemporaryFiles:
         last = self._last
         if last is None or reading.at >= last.at + IDLE_SECONDS:
             self._last = reading
-            size_bytes = reading.journal_bytes + self._directory.tails.reserve.size_bytes
+            size_bytes = reading.journal_bytes + self._directory.write_buffers.reserve.size_bytes
             is_idle = last is not None and reading.written_since(last) < IDLE_BYTES
             if is_idle and size_bytes > max(IDLE_BYTES, reading.total_bytes // NEGLIGIBLE_PARTS):
                 self._directory.checkpoint()

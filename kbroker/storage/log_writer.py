@@ -8,7 +8,7 @@ Stages
    not lent to the turn.
    `append` and `write_through` rule out the routes that do not suit a batch.
 2. Readable. The whole queue takes one route, which `_choose_write` picks:
-   - buffered: into the segment's write buffer in memory, its *tail*. The file gets it within a second, and before its sync.
+   - buffered: into the segment's write buffer in memory. The file gets it within a second, and before its sync.
    - direct: the loop writes it to the file.
    - by a thread, where the write may block. Later batches queue behind it.
 3. Flushed. The `Flusher` runs one fsync for all that is readable. `_choose_sync` picks its file:
@@ -24,9 +24,9 @@ From its append to its flush, a batch counts toward the backlog of the `Admissio
 
 Invariants
 ----------
-- Batches reach the file in offset order: first the tail, then the thread's write, then the queue.
+- Batches reach the file in offset order: first the write buffer, then the thread's write, then the queue.
 - All three belong to the last segment, because the log calls `write_now` before it rolls or truncates.
-- No thread, tail or journal entry gets a view of a buffer that will be reused.
+- No thread, write buffer or journal entry gets a view of a buffer that will be reused.
 - A failed write rolls back all batches from `readable` on, and none below.
 """
 
@@ -121,9 +121,9 @@ class LogWriter(Writer, BufferHolder):
         "_quick_writes_needed",
         "_segment",
         "_size",
-        "_tails",
         "_turn",
         "_unsynced",
+        "_write_buffers",
         "in_file",
         "readable",
     )
@@ -140,7 +140,7 @@ class LogWriter(Writer, BufferHolder):
         # Cache these attributes of `context`, because every append uses them. Looking them up is slow, as `LogContext`
         # is not compiled by mypyc.
         self._journal = context.journal
-        self._tails = context.tails
+        self._write_buffers = context.write_buffers
         self._turn = context.turn
         self._monotonic: Callable[[], float] = context.clock.monotonic
         # All batches below this offset can be read, from the segment file or from its in-memory write buffer.
@@ -179,7 +179,7 @@ class LogWriter(Writer, BufferHolder):
         if (
             self._cheapest_route == _BUFFERED  # all batches are copies, and none has acks=1
             and self._unsynced.uses_journal
-            and self._tails.has_room(len(self._batches), self._size)
+            and self._write_buffers.has_room(len(self._batches), self._size)
         ):
             return _BUFFERED
         # Use a thread if another thread is already writing to this file, because a direct write would block the loop
@@ -217,7 +217,7 @@ class LogWriter(Writer, BufferHolder):
         if size <= COPIED_BATCH_BYTES_MAX or (
             size <= JOURNALLED_BATCH_BYTES_MAX
             and self._unsynced.uses_journal
-            and self._tails.reserve.allowance
+            and self._write_buffers.reserve.allowance
         ):
             self._batches.append(batch.view.tobytes())
         elif self._needs_thread(size):
@@ -291,7 +291,7 @@ class LogWriter(Writer, BufferHolder):
         if self._batches:
             self._write_directly()
         elif self.in_file < self.readable:
-            self._segment.file.write_tail()
+            self._segment.file.write_out_buffer()
             self.in_file = self.readable
 
     def _write_queue(self) -> None:
@@ -300,7 +300,7 @@ class LogWriter(Writer, BufferHolder):
             return
         route = self._choose_write()
         if route == _BUFFERED:
-            self._tails.hold(self._log, self._segment.file, cast("list[bytes]", self._batches))
+            self._write_buffers.hold(self._log, self._segment.file, cast("list[bytes]", self._batches))
             return self._queue_written()
         try:
             if route == _DIRECT:

@@ -149,12 +149,12 @@ def test_the_memory_of_tails_is_a_gauge(client, port):
     client.create("orders", 1)
     batch = build_batch([record(bytes(30_000))])
 
-    def tail_bytes():
+    def buffered_bytes():
         assert 0 == produce(client, "orders", batch, acks=-1)
         return scrape(port)["tail_bytes",]
 
     assert 0 == scrape(port)["tail_bytes",]
-    eventually(tail_bytes, "a batch in a tail", such_that=lambda size: size >= len(batch))
+    eventually(buffered_bytes, "a batch in a tail", such_that=lambda size: size >= len(batch))
     eventually(lambda: scrape(port)["tail_bytes",], "the write of all tails", equals=0)
 
 

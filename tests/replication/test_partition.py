@@ -72,7 +72,7 @@ def test_acks_1_is_answered_when_written_and_acks_all_when_flushed(stand):
 
 def test_a_batch_with_acks_1_skips_the_tail_although_its_wait_begins_later(stand):
     stand.send("first")
-    stand.broker.directory.tails.reserve.note_journalled(1 << 20)
+    stand.broker.directory.write_buffers.reserve.note_journalled(1 << 20)
     stand.broker.make_journal()
 
     written = []

@@ -265,7 +265,7 @@ class SimBroker:
     def read(self, name: str) -> bytes:
         return self.disk.read(f"{DATA_DIR}/{name}")
 
-    def with_tail(self, topic: str, partition: int, files: list[bytes]) -> list[bytes]:
+    def with_write_buffer(self, topic: str, partition: int, files: list[bytes]) -> list[bytes]:
         """Return a replica's segment files with the last one's tail, which is in the running broker's memory."""
         hosted = self.node.partitions.if_open(topic, partition) if self.opened else None
         if hosted is None or not files or not hosted.log.segments:
@@ -275,7 +275,7 @@ class SimBroker:
     def records(self, topic: str, partition: int) -> dict[int, bytes | None]:
         """Return the values in a replica's segments, by offset."""
         files = [self.read(name) for name in self.files(f"{topic}-{partition}/*.log")]
-        data = b"".join(self.with_tail(topic, partition, files))
+        data = b"".join(self.with_write_buffer(topic, partition, files))
         batches = split_batches(memoryview(data)) if data else []
         return {each.offset: each.value for batch in batches for each in decode_records(batch)}
 

@@ -227,7 +227,7 @@ def _forget_the_segments_behind_the_last_step(sync_all, syncs, segments, has_tim
     return syncs.sync_paced(list(segments.items()), has_time, arising)
 
 
-_returns("tail-never-written", SegmentFile, "write_tail", None)
+_returns("tail-never-written", SegmentFile, "write_out_buffer", None)
 
 
 @_wraps("election-outside-the-set", Leadership, "unfenced")

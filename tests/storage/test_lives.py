@@ -461,13 +461,13 @@ class LivesWithKills(LivesOnABadDisk, LivesWithTransactions):
             self.disk.kill()
 
 
-class LivesWithTails(LivesWithKills):
+class LivesWithWriteBuffers(LivesWithKills):
     """Each life has a small journal and tails from its start. A kill must keep all that is `written`."""
 
     journal_bytes = 48 << 10
 
     def __init__(self, seed: int) -> None:
-        self.steps_with_tails = 0
+        self.steps_with_buffers = 0
         self._kept = 0  # the next life begins with this end at least
         self._is_open = False
         super().__init__(seed)
@@ -479,7 +479,7 @@ class LivesWithTails(LivesWithKills):
         life, readable = self.life, self.log.readable
         super().step()
         assert life != self.life or readable <= self.log.readable, "a readable batch was taken back"
-        self.steps_with_tails += any(each.file.size > each.file.on_disk.size for each in self.log.segments)
+        self.steps_with_buffers += any(each.file.size > each.file.on_disk.size for each in self.log.segments)
 
     def turn(self) -> None:
         if self.chance.random() < 0.1:
@@ -504,7 +504,7 @@ class LivesWithTails(LivesWithKills):
         super()._open()
         assert self._kept <= self.log.end, "a kill has lost what was written"
         self._is_open = True
-        self.broker.directory.tails.reserve.note_journalled(self.journal_bytes)
+        self.broker.directory.write_buffers.reserve.note_journalled(self.journal_bytes)
         self.broker.make_journal()
 
 
@@ -567,4 +567,6 @@ def test_nothing_acknowledged_is_lost_in_sequences_of_kills_failed_fsyncs_restor
 def test_nothing_acknowledged_is_lost_by_kills_full_disks_and_failed_writes_while_tails_are_unwritten(
     first: int,
 ) -> None:
-    assert sum(live(seed, LivesWithTails).steps_with_tails for seed in range(first, first + 20)) > STEPS
+    assert (
+        sum(live(seed, LivesWithWriteBuffers).steps_with_buffers for seed in range(first, first + 20)) > STEPS
+    )

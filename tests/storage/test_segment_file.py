@@ -45,7 +45,7 @@ def test_every_range_has_the_bytes_that_were_appended(seed):
             file.truncate(file.size)
             disk.fail = None
         else:
-            {"write": file.write_tail, "trim": file.trim_tail, "sync": file.sync}[step]()
+            {"write": file.write_out_buffer, "trim": file.trim_buffer, "sync": file.sync}[step]()
         content += b"".join(batches) if step in ("hold", "append") else b""
 
         assert len(content) == file.size
@@ -54,8 +54,8 @@ def test_every_range_has_the_bytes_that_were_appended(seed):
         for _ in range(10):
             at, size = chance.randint(0, len(content)), chance.randint(1, 30)
             assert content[at : at + size] == read(file, at, size)
-            is_in_tail = file.on_disk.size <= at <= len(content) - size
-            assert file.from_memory(at, size) in (content[at : at + size], *[None] * (not is_in_tail))
+            is_in_buffer = file.on_disk.size <= at <= len(content) - size
+            assert file.from_memory(at, size) in (content[at : at + size], *[None] * (not is_in_buffer))
 
 
 def test_a_map_ends_before_the_tail(tmp_path):
@@ -64,7 +64,7 @@ def test_a_map_ends_before_the_tail(tmp_path):
     file.hold([b"held"], at_once)
 
     assert (b"written", None) == (bytes(file.map(7)), file.map(8))
-    file.write_tail()
+    file.write_out_buffer()
     assert b"writtenheld" == bytes(file.map(8))
     file.close()
 
@@ -89,7 +89,7 @@ def test_threads_read_and_write_a_tail_while_the_loop_adds_to_it(tmp_path):
 
     def write():
         while not over.is_set():
-            file.write_tail()
+            file.write_out_buffer()
 
     def check():
         while not over.is_set():
@@ -110,13 +110,13 @@ def test_threads_read_and_write_a_tail_while_the_loop_adds_to_it(tmp_path):
             else:
                 file.append([content[at : at + 20]])
             if number % 3 == 0:
-                file.trim_tail()
+                file.trim_buffer()
     finally:
         over.set()
         sys.setswitchinterval(interval)
         for thread in threads:
             thread.join(10)
-    file.write_tail()
+    file.write_out_buffer()
     file.close()
 
     assert ([], content) == (wrong, (tmp_path / "f").read_bytes())

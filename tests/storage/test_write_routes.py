@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.storage.flushing.tails import TAIL_SECONDS_MAX
+from kbroker.storage.flushing.write_buffers import BUFFERED_SECONDS_MAX
 from kbroker.storage.journal import segment_syncs
 from kbroker.storage.log_writer import SLOW_WRITE_SECONDS
 from tests.support.journalled import LARGE, Logs
@@ -106,7 +106,7 @@ def route(broker: str, batches: str, acks: str, buffer: str, disk: str) -> str:
         recorder.note("turn")
         logs.broker.threads.step()
         recorder.note("thread")
-    logs.broker.clock.advance(round(1000 * TAIL_SECONDS_MAX))
+    logs.broker.clock.advance(round(1000 * BUFFERED_SECONDS_MAX))
     logs.settle()
     recorder.note("later")
 

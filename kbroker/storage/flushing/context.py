@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk, FileSystem
-    from kbroker.storage.flushing.tails import Tails
     from kbroker.storage.flushing.write_back import WriteBack
+    from kbroker.storage.flushing.write_buffers import WriteBuffers
     from kbroker.storage.flushing.write_threads import WriteThreads
     from kbroker.storage.journal.journal import Journal
     from kbroker.storage.pacing.admission import Admission
@@ -27,7 +27,7 @@ class FlushContext:
     fsync: bool  # if False, only checkpoints sync files
     admission: Admission
     journal: Journal
-    tails: Tails
+    write_buffers: WriteBuffers
     write_back: WriteBack
     write_threads: WriteThreads
     # The files that record which replicas exist; None for a single broker without a bucket.

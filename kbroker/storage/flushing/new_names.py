@@ -91,7 +91,7 @@ class SharedFlush:
             [file for flush in self._flushes for file in flush.files],
         )
         dirty_bytes_max = DIRTY_BYTES_PER_SYNC * self._counted_syncs
-        if file_system is not None and _write_tails(files) and file_system.sync(dirty_bytes_max):
+        if file_system is not None and _write_out_buffers(files) and file_system.sync(dirty_bytes_max):
             self.has_synced_file_system = True
             return self._confirm(file_system)
         self._write_back(files, DIRTY_BYTES_PER_SYNC * self.syncs)
@@ -134,7 +134,7 @@ class SharedFlush:
         return None
 
 
-def _write_tails(files: list[File]) -> bool:
+def _write_out_buffers(files: list[File]) -> bool:
     """Write the segments' write buffers to their files (rule J12).
 
     Return False after an error, which the file's own sync will report.
@@ -142,7 +142,7 @@ def _write_tails(files: list[File]) -> bool:
     try:
         for file in files:
             if isinstance(file, SegmentFile):
-                file.write_tail()
+                file.write_out_buffer()
     except OSError:
         return False
     return True

@@ -157,7 +157,7 @@ def _sync(disk: Disk, files: Sequence[SegmentFile]) -> _Missing:
     # Skip the first file, because it is synced immediately and gains nothing from an early write-back.
     for file in files[1:]:
         with suppress(OSError):  # the sync will report the same error
-            file.write_tail()
+            file.write_out_buffer()
             disk.write_back(file.path)
     missing = {}
     for number, file in enumerate(files):

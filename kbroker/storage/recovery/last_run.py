@@ -18,7 +18,7 @@ from kbroker.seams import Disk, NotOpened
 from kbroker.storage.checkpoints.offset_checkpoints import OffsetCheckpoints
 from kbroker.storage.files.durable import drop_unwritten, sync_found
 from kbroker.storage.files.failures import passes
-from kbroker.storage.flushing.tail_reserve import TAIL_RESERVE_FILE, TailReserve
+from kbroker.storage.flushing.write_buffer_reserve import WRITE_BUFFER_RESERVE_FILE, WriteBufferReserve
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.identity import LOCK_FILE, META_FILE, STOP_LOCK_FILE, CleanStop, read_clean_stop
 from kbroker.storage.journal.format import FILES as JOURNAL_FILES
@@ -79,7 +79,7 @@ class LastRun:
         self.is_careful |= any(disk.exists(f"{path}/{name}") for name in JOURNAL_FILES)
         if not self.is_careful:
             return mark
-        unimportant = (LOCK_FILE, STOP_LOCK_FILE, TAIL_RESERVE_FILE, *self._health.reserve.names)
+        unimportant = (LOCK_FILE, STOP_LOCK_FILE, WRITE_BUFFER_RESERVE_FILE, *self._health.reserve.names)
         names = [name for name in disk.list(path) if name not in unimportant]
         with self._failing_the_directory():
             yield from sync_found(disk, path, names, synced_before_ns=mark.synced_before_ns if mark else 0)
@@ -94,7 +94,7 @@ class LastRun:
         partitions: Mapping[TopicPartition, UUID],
         deleted: Collection[tuple[UUID, int]],
         *,
-        tail_reserve: TailReserve,
+        write_buffer_reserve: WriteBufferReserve,
         alone: bool,
     ) -> Work[None]:
         """Replay the journal into the segments. `marked_id` is the journal's id in meta.properties, or 0 if it has none."""
@@ -110,7 +110,7 @@ class LastRun:
                     partitions=partitions,
                     starts=self._checkpoints.starts,
                     deleted=deleted,
-                    spend=tail_reserve.spend_on_replay,
+                    spend=write_buffer_reserve.spend_on_replay,
                     alone=alone,
                 )
             self.journalled = {} if replayed is None else replayed.ends

@@ -97,14 +97,14 @@ class Region:
         self.size -= size
 
     def large_batches(self, count_max: int) -> list[bytes] | None:
-        """Return the region's batches without copying, if they are all in the segment's tail (its write buffer).
+        """Return the region's batches without copying, if they are all in the segment's write buffer.
 
         Return None otherwise, and also if the batches are small or there are more than `count_max`.
         """
         file = self.file
         if self.size < 2 * LARGE_BATCH_BYTES_MIN or not isinstance(file, SegmentFile) or self.stale:
             return None
-        batches = file.from_tail(self.at, self.size)
+        batches = file.from_buffer(self.at, self.size)
         return batches if 0 < len(batches) <= min(count_max, self.size // LARGE_BATCH_BYTES_MIN) else None
 
     @property

@@ -485,9 +485,9 @@ class Segment:
             self._file.close()
 
     def give_up(self) -> None:
-        """Close a segment whose files are about to be removed. Its tail (write buffer) is never written (rule J16)."""
+        """Close a segment whose files are about to be removed. Its write buffer is never written (rule J16)."""
         if self._file is not None:
-            self._file.give_up_tail(FileNotFoundError(errno.ENOENT, "removed", self._file.path))
+            self._file.give_up_buffer(FileNotFoundError(errno.ENOENT, "removed", self._file.path))
             self._file.close()
 
     def moved(self, folder: str) -> None:

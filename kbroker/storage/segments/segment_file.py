@@ -1,7 +1,7 @@
-"""`SegmentFile`: a segment's `.log` file together with its tail, a write buffer that holds the newest batches.
+"""`SegmentFile`: a segment's `.log` file together with its write buffer, which holds the newest batches.
 
 Readers of this handle see a single file of `size` bytes (rule J11). Other modules handle the journal and decide when a
-tail is written.
+buffer is written.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from typing import Final
 from kbroker.seams import Buffer, File
 from kbroker.storage.files.failures import NotWritten
 
-# The memory that each batch in a write buffer (tail) takes in addition to its bytes.
+# The memory that each batch in a write buffer takes in addition to its bytes.
 BATCH_OVERHEAD_BYTES: Final = 100
 
 # A function that runs a write, and retries it with reserved disk space if the disk is full.
 Spend = Callable[[Callable[[], None]], None]
 
 
-class _Tail:
+class _WriteBuffer:
     """Buffered batches from file position `position` on. Any thread may read them while the event loop appends more."""
 
     __slots__ = ("batches", "end", "ends", "position", "spend")
@@ -71,7 +71,7 @@ class _Tail:
 class SegmentFile:
     """A `seams.File` that can buffer appended batches in memory, and writes them before any operation that needs them."""
 
-    __slots__ = ("_lock", "_refusal", "_synced_size", "_tail", "counted_bytes", "on_disk", "path", "size")
+    __slots__ = ("_buffer", "_lock", "_refusal", "_synced_size", "counted_bytes", "on_disk", "path", "size")
 
     def __init__(self, file: File) -> None:
         self.on_disk = file  # the underlying file, without the buffered batches
@@ -80,9 +80,9 @@ class SegmentFile:
         self.size = file.size  # includes the batches that are only in the write buffer
         self._synced_size = file.size  # the file's size when the last sync began
 
-        # The in-memory write buffer (tail), which only the event loop may set. Its first batches may already be in the
+        # The in-memory write buffer, which only the event loop may set. Its first batches may already be in the
         # file. If the buffer ends before `size`, all of its batches are in the file.
-        self._tail: _Tail | None = None
+        self._buffer: _WriteBuffer | None = None
         # Held during writes to the file. It is created together with the first write buffer.
         self._lock: LockType | None = None
         # The error to raise instead of writing the buffer, once it is abandoned.
@@ -93,14 +93,14 @@ class SegmentFile:
         """An estimate of the bytes that the next sync would write. Use it only for pacing, never for durability."""
         return max(0, self.size - self._synced_size)
 
-    # -- the tail
+    # -- the write buffer
 
     def recount(self) -> int:
         """Return the change in the write buffer's memory since the last call, in bytes. An abandoned buffer counts as 0."""
-        tail, before = self._tail, self.counted_bytes
+        buffer, before = self._buffer, self.counted_bytes
         self.counted_bytes = 0
-        if tail is not None and self._refusal is None:
-            self.counted_bytes = tail.end - tail.position + BATCH_OVERHEAD_BYTES * len(tail.ends)
+        if buffer is not None and self._refusal is None:
+            self.counted_bytes = buffer.end - buffer.position + BATCH_OVERHEAD_BYTES * len(buffer.ends)
         return self.counted_bytes - before
 
     @property
@@ -110,35 +110,35 @@ class SegmentFile:
 
     def hold(self, batches: list[bytes], spend: Spend) -> None:
         """Append batches to the in-memory write buffer. Call this on the event loop, while no `append` is in progress."""
-        tail = self._tail
-        if tail is None or tail.end != self.size:
+        buffer = self._buffer
+        if buffer is None or buffer.end != self.size:
             if self._lock is None:
                 self._lock = allocate_lock()
-            tail = _Tail(self.size, spend)
-        tail.add(batches)
-        self._tail, self.size = tail, tail.end
+            buffer = _WriteBuffer(self.size, spend)
+        buffer.add(batches)
+        self._buffer, self.size = buffer, buffer.end
 
-    def from_tail(self, at: int, size: int) -> list[bytes]:
-        """Return `size` bytes at position `at` as one piece per batch, or [] unless all are in the write buffer (tail)."""
-        tail = self._tail
-        if tail is None or at < tail.position or at + size > tail.end or not size:
+    def from_buffer(self, at: int, size: int) -> list[bytes]:
+        """Return `size` bytes at position `at` as one piece per batch, or [] unless all are in the write buffer."""
+        buffer = self._buffer
+        if buffer is None or at < buffer.position or at + size > buffer.end or not size:
             return []
-        return tail.between(at, at + size)
+        return buffer.between(at, at + size)
 
-    def write_tail(self) -> None:
-        """Write the unwritten batches in the write buffer (tail) to the file. Any thread may call this.
+    def write_out_buffer(self) -> None:
+        """Write the unwritten batches in the write buffer to the file. Any thread may call this.
 
         If this raises NotWritten or FileNotFoundError, the buffer keeps all its batches.
         """
         if self._lock is not None:
             with self._lock:
-                self._write_tail()
+                self._write_out_buffer()
 
-    def _write_tail(self) -> None:
-        tail = self._tail
+    def _write_out_buffer(self) -> None:
+        buffer = self._buffer
         try:
-            if tail is not None and (batches := self._unwritten()):
-                tail.spend(partial(self.on_disk.append, batches))
+            if buffer is not None and (batches := self._unwritten()):
+                buffer.spend(partial(self.on_disk.append, batches))
         except (NotWritten, FileNotFoundError):
             raise
         except OSError as error:
@@ -147,25 +147,25 @@ class SegmentFile:
             raise NotWritten(errno.ENOMEM, "out of memory", self.path) from error
 
     def _unwritten(self) -> list[bytes]:
-        tail = self._tail
-        batches = [] if tail is None else tail.behind(self.on_disk.size)
+        buffer = self._buffer
+        batches = [] if buffer is None else buffer.behind(self.on_disk.size)
         if batches and self._refusal is not None:
             raise self._refusal
         return batches
 
-    def trim_tail(self) -> None:
-        """Free the batches in the write buffer (tail) that are already in the file. Call this on the event loop."""
-        tail, position = self._tail, self.on_disk.size
-        if tail is None or position == tail.position:
+    def trim_buffer(self) -> None:
+        """Free the batches in the write buffer that are already in the file. Call this on the event loop."""
+        buffer, position = self._buffer, self.on_disk.size
+        if buffer is None or position == buffer.position:
             return
         rest = None
-        if position < tail.end:
-            rest = _Tail(position, tail.spend)
-            rest.add(tail.behind(position))
-        self._tail = rest
+        if position < buffer.end:
+            rest = _WriteBuffer(position, buffer.spend)
+            rest.add(buffer.behind(position))
+        self._buffer = rest
 
-    def give_up_tail(self, why: OSError) -> None:
-        """Abandon the write buffer (tail), because another file may get this path (rule J16).
+    def give_up_buffer(self, why: OSError) -> None:
+        """Abandon the write buffer, because another file may get this path (rule J16).
 
         Waits for a write that is in progress. Later attempts to write the buffer raise `why`.
         """
@@ -175,7 +175,7 @@ class SegmentFile:
 
     @property
     def is_given_up(self) -> bool:
-        """Whether `give_up_tail` was called, so that the write buffer will never be written."""
+        """Whether `give_up_buffer` was called, so that the write buffer will never be written."""
         return self._refusal is not None
 
     # -- `seams.File`
@@ -195,8 +195,8 @@ class SegmentFile:
 
     def write_at(self, parts: Sequence[Buffer], at: int) -> None:
         """Write out the write buffer, and then overwrite the bytes at position `at`."""
-        self.write_tail()
-        self._tail = None
+        self.write_out_buffer()
+        self._buffer = None
         self.on_disk.write_at(parts, at)
         self.size = self.on_disk.size
 
@@ -215,8 +215,8 @@ class SegmentFile:
             with self._lock:
                 file.truncate(file.size)
             return
-        self.write_tail()
-        self._tail = None
+        self.write_out_buffer()
+        self._buffer = None
         file.truncate(size)
         self.size, self._synced_size = size, min(size, self._synced_size)
 
@@ -228,32 +228,32 @@ class SegmentFile:
 
         NotWritten means that the write failed, not the fsync.
         """
-        self.write_tail()
+        self.write_out_buffer()
         self._synced_size = self.on_disk.size
         self.on_disk.sync(check)
 
     def from_memory(self, at: int, size: int) -> bytes | None:
         """Return the requested bytes if they are all in the write buffer or were just written to the file, or else None."""
-        pieces = self.from_tail(at, size)
+        pieces = self.from_buffer(at, size)
         if not pieces:
             return self.on_disk.from_memory(at, size)
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def read_into(self, view: memoryview, at: int, *, wait: bool = True) -> int:
         """Read bytes at position `at` into `view`, from the file and from the in-memory write buffer."""
-        tail, file = self._tail, self.on_disk
+        buffer, file = self._buffer, self.on_disk
         after = at + len(view)
-        if tail is None or after <= tail.position:
+        if buffer is None or after <= buffer.position:
             return file.read_into(view, at, wait=wait)
-        end, done = min(after, tail.end), 0
+        end, done = min(after, buffer.end), 0
         if at >= end:
             return file.read_into(view, at, wait=wait) if at < file.size else 0
-        if at < tail.position:
-            wanted = tail.position - at
+        if at < buffer.position:
+            wanted = buffer.position - at
             done = file.read_into(view[:wanted], at, wait=wait)
             if done < wanted:
                 return done
-        for piece in tail.between(at + done, end):
+        for piece in buffer.between(at + done, end):
             view[done : done + len(piece)] = piece
             done += len(piece)
         if end < min(after, file.size):
@@ -262,7 +262,7 @@ class SegmentFile:
 
     def map(self, size: int) -> memoryview | None:
         """Return a memory map of the first `size` bytes, or None if some of them are only in the write buffer."""
-        return None if self._tail is not None and size > self.on_disk.size else self.on_disk.map(size)
+        return None if self._buffer is not None and size > self.on_disk.size else self.on_disk.map(size)
 
     def is_cached(self, at: int, size: int) -> bool:
         """Tell whether the page cache has these bytes of the memory map."""

@@ -58,7 +58,7 @@ def histories(cuts):
 def record(record_property, history, file_system, brokers):
     record_property("set-up", f"{file_system}, {brokers} broker{'s' * (brokers > 1)}")
     record_property("cuts", dict(history.cuts))
-    record_property("with tails", history.with_tails)
+    record_property("with tails", history.with_buffers)
     record_property("acknowledged", history.load.acknowledged())
 
 

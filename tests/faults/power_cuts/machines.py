@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from kbroker.testing import Cluster, ExternalBroker
-from tests.faults.power_cuts.tails import has_unwritten_tail, is_retiring
+from tests.faults.power_cuts.write_buffers import has_unwritten_buffer, is_retiring
 from tests.support.mounts import run
 from tests.support.small_disk import SmallDisk, mounted
 
@@ -57,9 +57,9 @@ class Machines:
         for disk in self.disks:
             disk.reboot()
 
-    def have_unwritten_tails(self) -> bool:
+    def have_unwritten_buffers(self) -> bool:
         """Tell whether a broker has batches only in its journal and in its memory."""
-        return any(has_unwritten_tail(disk.path / "data") for disk in self.disks)
+        return any(has_unwritten_buffer(disk.path / "data") for disk in self.disks)
 
     def are_retiring(self) -> bool:
         """Tell whether a broker is in the middle of retiring a journal file."""

@@ -27,7 +27,7 @@ JOURNAL_BYTES = (0, 512 << 10, 256 << 20, 256 << 10, 512 << 10)
 # Each history draws one. The short interval puts checkpoints between the cuts.
 CHECKPOINT_MS = (60_000, 60_000, 300)
 # Every second cut waits for tails, for so many further writes. The default journal allows them after five, or 1 MiB.
-WRITES_FOR_TAILS_MAX = 10
+WRITES_FOR_BUFFERS_MAX = 10
 
 # With these options a paced retirement of about 0.2 s follows each checkpoint. Only a full file is retired at full speed.
 PACED = {"kbroker.journal.bytes": 16 << 20, "log.flush.offset.checkpoint.interval.ms": 500}
@@ -66,7 +66,7 @@ class Sequences:
     ) -> None:
         self._chance = random.Random(seed)
         self.cuts: Counter[str] = Counter()  # by the ending before them
-        self.with_tails = 0  # the cuts that met unwritten tails
+        self.with_buffers = 0  # the cuts that met unwritten tails
         self.machines = Machines(stack, folder, file_system, brokers)
         stack.callback(self._print_logs)
         self.machines.cluster.config |= {
@@ -85,7 +85,7 @@ class Sequences:
         ending = self._end(ending)
         self.start()
         self.load.write()
-        self.with_tails += self._pause_with_tails(WRITES_FOR_TAILS_MAX if self.cuts.total() % 2 else 0)
+        self.with_buffers += self._pause_with_buffers(WRITES_FOR_BUFFERS_MAX if self.cuts.total() % 2 else 0)
         self.machines.cut_power()
         self.cuts[ending] += 1
         self.start()
@@ -125,7 +125,7 @@ class Sequences:
                 self._write_to_each_partition()
             self.machines.cluster.pause()
             assert self.machines.are_retiring(), "the held retirement has made its entries void"
-            self.with_tails += self.machines.have_unwritten_tails()
+            self.with_buffers += self.machines.have_unwritten_buffers()
             self.machines.cut_power()
         self.cuts[PACED_STEPS] += 1
         self.start()
@@ -165,19 +165,19 @@ class Sequences:
             ]()
         return ending
 
-    def _pause_with_tails(self, writes_max: int) -> bool:
+    def _pause_with_buffers(self, writes_max: int) -> bool:
         """Pause the brokers, after further writes if they have no unwritten tails. Return whether they have some."""
         cluster = self.machines.cluster
         cluster.pause()
         for _ in range(writes_max):
-            if self.machines.have_unwritten_tails():
+            if self.machines.have_unwritten_buffers():
                 return True
             cluster.resume()
             self.load.send_to_each_partition(KEYED, MIDDLE_BYTES)
             self.load.flush()
             self.load.send_burst()
             cluster.pause()
-        return self.machines.have_unwritten_tails()
+        return self.machines.have_unwritten_buffers()
 
     def _pause_in_new_folders(self) -> bool:
         """Write to a new topic, and pause the brokers while it has an empty segment. Return whether that was met."""

@@ -3,9 +3,9 @@
 import pytest
 
 from kbroker.storage.files.disk import RealDisk
-from kbroker.storage.flushing.tails import TAIL_SECONDS_MAX
+from kbroker.storage.flushing.write_buffers import BUFFERED_SECONDS_MAX
 from tests.faults.history import Event
-from tests.faults.power_cuts import cuts, tails
+from tests.faults.power_cuts import cuts, write_buffers
 from tests.faults.power_cuts.load import offset_violations, transaction_violations
 from tests.faults.power_cuts.sequences import KILL, KILL_IN_FOLDERS
 from tests.support.in_memory_broker import InMemoryBroker
@@ -49,25 +49,27 @@ def test_a_hundred_cuts_play_each_ending_on_each_set_up():
     assert {(set_up, ending) for set_up in cuts.SET_UPS for ending in cuts.ENDINGS} == played
 
 
-@pytest.mark.parametrize(("expected", "count", "with_tails"), [(True, 30, 7), (False, 32, 8), (False, 8, 0)])
-def test_a_long_run_needs_unwritten_tails_in_a_quarter_of_its_cuts(expected, count, with_tails):
-    assert expected == tails.are_too_rare(count, with_tails)
+@pytest.mark.parametrize(
+    ("expected", "count", "with_buffers"), [(True, 30, 7), (False, 32, 8), (False, 8, 0)]
+)
+def test_a_long_run_needs_unwritten_tails_in_a_quarter_of_its_cuts(expected, count, with_buffers):
+    assert expected == write_buffers.are_too_rare(count, with_buffers)
 
 
 def test_the_files_show_a_tail_until_it_is_written(tmp_path):
     broker = InMemoryBroker({"log.dirs": str(tmp_path)}, disk=RealDisk(), fsync=True)
     broker.create("t", 8)
-    seen = [tails.has_unwritten_tail(tmp_path)]
+    seen = [write_buffers.has_unwritten_buffer(tmp_path)]
     for _ in range(30):  # tails begin after 1 MiB, once their reserve has grown at its pace
         broker.clock.advance(50)
         for index in range(8):
             broker.send(broker.get("t", index), "x" * 8000)
         broker.settle()
-    seen.append(tails.has_unwritten_tail(tmp_path))
+    seen.append(write_buffers.has_unwritten_buffer(tmp_path))
 
-    broker.clock.advance(round(TAIL_SECONDS_MAX * 1000))
+    broker.clock.advance(round(BUFFERED_SECONDS_MAX * 1000))
     broker.settle()
-    seen.append(tails.has_unwritten_tail(tmp_path))
+    seen.append(write_buffers.has_unwritten_buffer(tmp_path))
     broker.directory.abandon()
 
     assert [False, True, False] == seen

@@ -42,7 +42,7 @@ def is_in_damaged_journal(broker: SimBroker, tp: tuple[str, int], batch: bytes) 
 
 
 def segment_files(broker: SimBroker, tp: tuple[str, int]) -> list[bytes]:
-    return broker.with_tail(*tp, cached_segments(broker.disk, tp))
+    return broker.with_write_buffer(*tp, cached_segments(broker.disk, tp))
 
 
 def replayed_segment_files(broker: SimBroker, tp: tuple[str, int], topic_id: bytes) -> list[bytes]:

@@ -19,7 +19,7 @@ from unittest.mock import patch
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.replication.leader import session
-from kbroker.storage.flushing import tail_reserve
+from kbroker.storage.flushing import write_buffer_reserve
 from kbroker.storage.journal import files, journal, live_entries, segment_syncs
 from kbroker.storage.journal.format import BLOCK_BYTES
 from kbroker.storage.pacing import admission, pace
@@ -61,7 +61,7 @@ SMALL_WAIT_SECONDS_MAX = 8.0
 SLOWED = "producers are slowed"
 BYTE_LIMITS = (
     (admission, "LIMIT_BYTES_MIN"),
-    (tail_reserve, "TAILS_BYTES_MAX"),
+    (write_buffer_reserve, "WRITE_BUFFERS_BYTES_MAX"),
     (session, "ANSWER_BYTES_MAX"),
     (live_entries, "RETIRED_BYTES_MIN"),
     (segment_syncs, "BACKLOG_BYTES_MAX"),

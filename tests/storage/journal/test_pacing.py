@@ -263,7 +263,7 @@ def test_the_reserve_of_the_tails_grows_in_synced_steps():
 
     until_idle(logs)
 
-    assert len(reserve.stable) > logs.directory.tails.reserve.allowance > MB
+    assert len(reserve.stable) > logs.directory.write_buffers.reserve.allowance > MB
 
 
 # -- after a stall

@@ -38,7 +38,7 @@ def killed_with_a_wrong_bit(at, *, journalled):
     logs.write(size=LARGE)
     for _ in range(3):
         logs.write(size=20 if journalled else LARGE)
-    logs.directory.tails.write_now()
+    logs.directory.write_buffers.write_now()
     logs.disk.crash("all")
     logs.damage(segment(0), position + at)
     return logs, position

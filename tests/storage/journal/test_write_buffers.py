@@ -18,8 +18,13 @@ from kbroker.seams import PooledBuffer
 from kbroker.storage.active_segment import ActiveSegment
 from kbroker.storage.checks.log_check import LogCheck
 from kbroker.storage.checks.verification import verify
-from kbroker.storage.flushing import tail_reserve
-from kbroker.storage.flushing.tails import TAIL_DUE_BYTES, TAIL_SECONDS_MAX, TAIL_STEPS, Tails
+from kbroker.storage.flushing import write_buffer_reserve
+from kbroker.storage.flushing.write_buffers import (
+    BUFFER_DUE_BYTES,
+    BUFFERED_SECONDS_MAX,
+    TIMER_STEPS,
+    WriteBuffers,
+)
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.journal import journal, live_entries, replay, segment_syncs
 from kbroker.storage.log import PartitionLog
@@ -56,7 +61,7 @@ def lacks(logs: Logs, number: int) -> int:
     return logs.logs[number].size - logs.disk.size(segment(number))
 
 
-def wait(logs: Logs, seconds: float = TAIL_SECONDS_MAX) -> None:
+def wait(logs: Logs, seconds: float = BUFFERED_SECONDS_MAX) -> None:
     logs.broker.clock.advance(round(seconds * 1000))
     logs.settle()
 
@@ -80,36 +85,36 @@ def test_many_small_batches_cost_their_segment_one_write(logs):
 
     assert [segment(0), segment(1), segment(2)] == sorted(appends(logs, before))
     wait(logs)
-    assert (0, []) == (logs.directory.tails.size, logs.broker.clock.timers)
+    assert (0, []) == (logs.directory.write_buffers.size, logs.broker.clock.timers)
 
 
 def test_busy_partitions_take_turns_and_each_is_written_once_a_second():
-    logs = Logs(partitions=2 * TAIL_STEPS).start(journal_bytes=16 << 20)
+    logs = Logs(partitions=2 * TIMER_STEPS).start(journal_bytes=16 << 20)
     logs.write(size=20_000)
     wait(logs, 1.01)  # the reserve grows
     steps = []
 
-    for _ in range(2 * TAIL_STEPS):
+    for _ in range(2 * TIMER_STEPS):
         before = logs.disk.operations
         logs.write()
-        wait(logs, TAIL_SECONDS_MAX / TAIL_STEPS)
+        wait(logs, BUFFERED_SECONDS_MAX / TIMER_STEPS)
         steps.append(appends(logs, before))
 
     assert {2} == set(map(len, steps))
-    assert steps[:TAIL_STEPS] == steps[TAIL_STEPS:]
+    assert steps[:TIMER_STEPS] == steps[TIMER_STEPS:]
     assert set(map(segment, range(logs.partitions))) == {path for step in steps for path in step}
 
 
 def test_a_large_tail_is_written_before_its_second_is_over(monkeypatch):
     monkeypatch.setattr(segment_syncs, "BACKLOG_BYTES_MAX", 8 << 20)  # a sync would write it too
     logs = Logs(partitions=1).start(journal_bytes=8 << 20)
-    logs.directory.tails.reserve.note_journalled(1 << 20)
+    logs.directory.write_buffers.reserve.note_journalled(1 << 20)
     logs.settle()
-    for _ in range(TAIL_DUE_BYTES // 30_000 + 1):
+    for _ in range(BUFFER_DUE_BYTES // 30_000 + 1):
         held = lacks(logs, 0)
         logs.write(size=30_000)
 
-    assert (True, 0) == (held > TAIL_DUE_BYTES - 30_000, lacks(logs, 0))
+    assert (True, 0) == (held > BUFFER_DUE_BYTES - 30_000, lacks(logs, 0))
 
 
 def test_a_released_directory_leaves_no_timer_for_its_tails(logs):
@@ -183,11 +188,11 @@ def test_a_thread_reads_while_the_loop_begins_a_tail(logs, monkeypatch):
     wait(logs)
     file, counts = logs.logs[0].segments[-1].file, []
 
-    def read_and_add(tail, batches, add=segment_file._Tail.add):
+    def read_and_add(buffer, batches, add=segment_file._WriteBuffer.add):
         counts.append(file.read_into(memoryview(bytearray(4096)), file.size - 10))
-        add(tail, batches)
+        add(buffer, batches)
 
-    monkeypatch.setattr(segment_file._Tail, "add", read_and_add)
+    monkeypatch.setattr(segment_file._WriteBuffer, "add", read_and_add)
 
     logs.write(0)
 
@@ -328,7 +333,7 @@ def a_late_thread_leaves_the_segments_of_the_next_broker_alone() -> None:
     logs = holding()
     logs.append(0, 500)
     logs.logs[0].writer.write_out()
-    logs.broker.clock.advance(round(TAIL_SECONDS_MAX * 1000))
+    logs.broker.clock.advance(round(BUFFERED_SECONDS_MAX * 1000))
     late = logs.broker.threads
     logs.directory.abandon()
     logs.reopen()
@@ -364,7 +369,7 @@ RULES = {
     ),
     "J12 sync": (
         entries_become_void_after_the_tail_is_synced,
-        [(SegmentFile, "sync", sync_without_the_tail), (SegmentFile, "write_tail", nothing)],
+        [(SegmentFile, "sync", sync_without_the_tail), (SegmentFile, "write_out_buffer", nothing)],
     ),
     "J12 roll": (a_closed_segment_has_no_tail, [(ActiveSegment, "roll_at", close_without_the_tail)]),
     "J13": (what_is_written_survives_a_kill, [(PartitionLog, "written", PartitionLog.readable)]),
@@ -375,14 +380,14 @@ RULES = {
     **{
         f"J15 {then.__name__}": (
             lambda then=then: a_full_disk_has_room_for_the_tails(then),
-            [(tail_reserve.TailReserve, "_fill", lambda reserve, size: True)],
+            [(write_buffer_reserve.WriteBufferReserve, "_fill", lambda reserve, size: True)],
         )
         for then in (and_a_start_replays_them, and_a_stop_is_clean, and_a_follower_truncates)
     },
-    "J16 removal": (a_new_segment_gets_no_tail_of_a_removed_one, [(SegmentFile, "give_up_tail", nothing)]),
+    "J16 removal": (a_new_segment_gets_no_tail_of_a_removed_one, [(SegmentFile, "give_up_buffer", nothing)]),
     "J16 release": (
         a_late_thread_leaves_the_segments_of_the_next_broker_alone,
-        [(SegmentFile, "give_up_tail", nothing)],
+        [(SegmentFile, "give_up_buffer", nothing)],
     ),
 }
 
@@ -438,7 +443,7 @@ def test_a_deleted_partition_goes_although_its_tail_has_no_room(logs):
     assert [] == [name for name in logs.disk.list("/data") if name.startswith("orders-0")]
     logs.disk.capacity = None
     wait(logs)
-    assert (0, None) == (logs.directory.tails.size, logs.directory.health.failed)
+    assert (0, None) == (logs.directory.write_buffers.size, logs.directory.health.failed)
 
 
 def test_a_new_topic_gets_no_tail_of_a_deleted_one_whose_folder_could_not_be_renamed(logs):
@@ -481,7 +486,7 @@ def test_a_batch_that_found_no_memory_in_the_tail_is_not_acknowledged(logs, monk
     logs.append(0)
     logs.broker.turn.run()  # its flush is in flight
     with monkeypatch.context() as patch:
-        patch.setattr(Tails, "hold", no_memory)
+        patch.setattr(WriteBuffers, "hold", no_memory)
         logs.append(0)
         logs.broker.turn.run()
     logs.settle()
@@ -494,12 +499,12 @@ def test_a_batch_that_found_no_memory_in_the_tail_is_not_acknowledged(logs, monk
 
 @patches
 def test_tails_stay_within_their_limit_while_their_thread_hangs(monkeypatch):
-    monkeypatch.setattr(Tails, "_begin_round", nothing)
+    monkeypatch.setattr(WriteBuffers, "_begin_round", nothing)
     logs = holding()
 
     for _ in range(60):
         logs.write(size=10_000)
-        assert logs.directory.tails.size <= min(JOURNAL_BYTES, logs.disk.size(RESERVE))
+        assert logs.directory.write_buffers.size <= min(JOURNAL_BYTES, logs.disk.size(RESERVE))
 
     kill(logs)
     logs.check()
@@ -557,7 +562,7 @@ def test_a_clean_stop_removes_the_reserve(logs):
 
 
 def test_the_reserve_takes_none_of_the_last_bytes_of_a_disk():
-    logs = Logs(MemoryDisk(capacity=tail_reserve.FREE_BYTES_MIN + (64 << 10))).start(
+    logs = Logs(MemoryDisk(capacity=write_buffer_reserve.FREE_BYTES_MIN + (64 << 10))).start(
         journal_bytes=JOURNAL_BYTES
     )
 
@@ -612,7 +617,7 @@ def test_a_busy_log_stays_in_the_journal_while_many_logs_share_it(partitions, ow
 def test_tails_end_while_little_space_is_free(logs, idle_seconds):
     for _ in range(idle_seconds):
         wait(logs)
-    logs.disk.capacity = logs.disk.used() + tail_reserve.FREE_BYTES_MIN - 1
+    logs.disk.capacity = logs.disk.used() + write_buffer_reserve.FREE_BYTES_MIN - 1
     wait(logs)
 
     logs.write()

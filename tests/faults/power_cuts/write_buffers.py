@@ -16,12 +16,12 @@ from kbroker.storage.segments.segment import segment_name
 LONG_RUN_CUTS_MIN = 24
 
 
-def are_too_rare(cuts: int, with_tails: int) -> bool:
+def are_too_rare(cuts: int, with_buffers: int) -> bool:
     """Tell whether a long run has met unwritten tails in less than a quarter of its cuts."""
-    return cuts >= LONG_RUN_CUTS_MIN and 4 * with_tails < cuts
+    return cuts >= LONG_RUN_CUTS_MIN and 4 * with_buffers < cuts
 
 
-def has_unwritten_tail(data: Path) -> bool:
+def has_unwritten_buffer(data: Path) -> bool:
     """Tell whether the journal in a data directory has a batch that its segment lacks even in the page cache.
 
     The segments are looked at last, so a broker that writes meanwhile cannot make this true by mistake.

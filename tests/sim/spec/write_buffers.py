@@ -63,7 +63,7 @@ def _appending(state: State, without: Container[str]) -> Iterator[State]:
     yield state._replace(seen=state.readable)
 
 
-def _with_tail_written(state: State) -> State | None:
+def _with_buffer_written(state: State) -> State | None:
     lacking = state.readable - state.in_file
     if not state.full:
         return state._replace(in_file=state.readable)
@@ -74,7 +74,7 @@ def _with_tail_written(state: State) -> State | None:
 
 
 def _writing(state: State, without: Container[str]) -> Iterator[State]:
-    if (written := _with_tail_written(state)) is not None:
+    if (written := _with_buffer_written(state)) is not None:
         yield written
     if "J14" in without:  # a write fails for lack of memory or descriptors
         yield state._replace(readable=max(state.in_file, state.flushed))
@@ -88,7 +88,7 @@ def _writing(state: State, without: Container[str]) -> Iterator[State]:
 def _flushing(state: State, without: Container[str]) -> Iterator[State]:
     if state.readable > state.flushed:
         yield state._replace(journalled=state.readable, flushed=state.readable)
-    if (written := state if "J12" in without else _with_tail_written(state)) is not None:
+    if (written := state if "J12" in without else _with_buffer_written(state)) is not None:
         synced = written._replace(synced=written.in_file)
         yield synced._replace(flushed=state.readable)  # the log syncs its own file
         yield synced._replace(retiring=state.journalled)

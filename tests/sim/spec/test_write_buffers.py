@@ -3,7 +3,7 @@
 import pytest
 
 from tests.sim.spec.promise import Broken
-from tests.sim.spec.tails import HARMS, explore
+from tests.sim.spec.write_buffers import HARMS, explore
 
 
 def test_no_order_of_steps_loses_a_batch_and_some_flush_one_that_no_segment_has():

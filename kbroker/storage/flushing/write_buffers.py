@@ -1,7 +1,7 @@
-"""`Tails`: tracks the write buffers (*tails*) of a directory's segments, and writes them out in a thread.
+"""`WriteBuffers`: tracks the write buffers of a directory's segments, and writes them out in a thread.
 
-A log keeps a small batch in its segment's tail if the journal will make the batch durable. One large write then
-replaces a write for each batch.
+A log keeps a small batch in its segment's write buffer if the journal will make the batch durable. One large write
+then replaces a write for each batch.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kbroker.storage.files.failures import NotWritten
-from kbroker.storage.flushing.tail_reserve import TailReserve
+from kbroker.storage.flushing.write_buffer_reserve import WriteBufferReserve
 from kbroker.storage.journal.format import BLOCK_BYTES
 from kbroker.storage.segments.segment_file import BATCH_OVERHEAD_BYTES, SegmentFile, Spend
 
@@ -22,22 +22,22 @@ if TYPE_CHECKING:
     from kbroker.seams import Clock, Threads, Timer
     from kbroker.storage.health import DirectoryHealth
 
-# A segment's write buffer (tail) is due to be written after this time at the latest, so that programs that read the
+# A segment's write buffer is due to be written after this time at the latest, so that programs that read the
 # segment files lag only a little.
-TAIL_SECONDS_MAX: Final = 1.0
-# The write buffers are spread over this many timer ticks (steps) per TAIL_SECONDS_MAX, because handling all of them in
+BUFFERED_SECONDS_MAX: Final = 1.0
+# The write buffers are spread over this many timer ticks (steps) per BUFFERED_SECONDS_MAX, because handling all of them in
 # one tick would stall the event loop.
-TAIL_STEPS: Final = 20
-# A segment's write buffer (tail) is due to be written as soon as it reaches this size, because a larger write would
+TIMER_STEPS: Final = 20
+# A segment's write buffer is due to be written as soon as it reaches this size, because a larger write would
 # be no more efficient.
-TAIL_DUE_BYTES: Final = 512 << 10
+BUFFER_DUE_BYTES: Final = 512 << 10
 # The writer thread is given about this many bytes of write buffers at a time (one round). Their memory is freed only
 # when the whole round has ended.
 ROUND_BYTES: Final = 2 << 20
 
 
-class TailLog(Protocol):
-    """The part of a `PartitionLog` that `Tails` uses."""
+class BufferedLog(Protocol):
+    """The part of a `PartitionLog` that `WriteBuffers` uses."""
 
     @property
     def topic_id(self) -> UUID: ...
@@ -49,18 +49,18 @@ class TailLog(Protocol):
     def deleted(self) -> bool: ...
 
 
-class Tails:
-    """Tracks the files that have a write buffer (tail), oldest first, and schedules the writes of those buffers."""
+class WriteBuffers:
+    """Tracks the files that have a write buffer, oldest first, and schedules the writes of those buffers."""
 
     def __init__(
-        self, reserve: TailReserve, *, clock: Clock, threads: Threads, health: DirectoryHealth
+        self, reserve: WriteBufferReserve, *, clock: Clock, threads: Threads, health: DirectoryHealth
     ) -> None:
         self.reserve = reserve
         self._spend: Spend = reserve.spend
         self._clock = clock
         self._threads = threads.pool("tail-write", 1)
         self._health = health
-        self._logs: dict[SegmentFile, TailLog] = {}
+        self._logs: dict[SegmentFile, BufferedLog] = {}
         self._due: dict[SegmentFile, None] = {}
         self._steps: dict[int, dict[SegmentFile, None]] = {}  # the files to write at each timer tick
         self._step = 0  # the last timer tick that was handled, counted from the clock's zero
@@ -82,8 +82,8 @@ class Tails:
         # at least once a second.
         return self._timer is not None or self.reserve.check_space()
 
-    def hold(self, log: TailLog, file: SegmentFile, batches: list[bytes]) -> None:
-        """Append batches to the write buffer (tail) of `file`, and start writing out any buffers that are due."""
+    def hold(self, log: BufferedLog, file: SegmentFile, batches: list[bytes]) -> None:
+        """Append batches to the write buffer of `file`, and start writing out any buffers that are due."""
         if not file.counted_bytes:
             self._add(log, file)
             if self._timer is None:
@@ -91,7 +91,7 @@ class Tails:
                 self._set_timer()
         file.hold(batches, self._spend)
         self.size += file.recount()
-        if file.counted_bytes >= TAIL_DUE_BYTES:
+        if file.counted_bytes >= BUFFER_DUE_BYTES:
             self._due[file] = None
         if not self._writing and (self._due or self._is_crowded()):
             self._begin_round()
@@ -100,19 +100,21 @@ class Tails:
         """Return whether the write buffers exceed three quarters of their limit, so the oldest should be written early."""
         return 4 * self._disk_bytes > 3 * self.reserve.allowance
 
-    def _add(self, log: TailLog, file: SegmentFile) -> None:
-        """Register a file's new write buffer, and assign it to one of the TAIL_STEPS timer ticks.
+    def _add(self, log: BufferedLog, file: SegmentFile) -> None:
+        """Register a file's new write buffer, and assign it to one of the TIMER_STEPS timer ticks.
 
-        A partition always gets the same tick, so that its buffer is written once every TAIL_SECONDS_MAX.
+        A partition always gets the same tick, so that its buffer is written once every BUFFERED_SECONDS_MAX.
         """
         self._logs[file] = log
-        self._steps.setdefault((log.topic_id.int + log.tp.partition) % TAIL_STEPS, {})[file] = None
+        self._steps.setdefault((log.topic_id.int + log.tp.partition) % TIMER_STEPS, {})[file] = None
 
     def _step_now(self) -> int:
-        return int(self._clock.monotonic() * TAIL_STEPS / TAIL_SECONDS_MAX)
+        return int(self._clock.monotonic() * TIMER_STEPS / BUFFERED_SECONDS_MAX)
 
     def _set_timer(self) -> None:
-        self._timer = self._clock.call_at((self._step + 1) * TAIL_SECONDS_MAX / TAIL_STEPS, self._on_timer)
+        self._timer = self._clock.call_at(
+            (self._step + 1) * BUFFERED_SECONDS_MAX / TIMER_STEPS, self._on_timer
+        )
 
     def _on_timer(self) -> None:
         self._timer = None
@@ -121,9 +123,9 @@ class Tails:
             return
         first, self._step = self._step + 1, max(self._step + 1, self._step_now())
         # If the timer fired late, also handle the ticks that it missed.
-        for step in range(first, min(self._step + 1, first + TAIL_STEPS)):
+        for step in range(first, min(self._step + 1, first + TIMER_STEPS)):
             self._due.update(
-                {file: None for file in self._steps.pop(step % TAIL_STEPS, {}) if file in self._logs}
+                {file: None for file in self._steps.pop(step % TIMER_STEPS, {}) if file in self._logs}
             )
         self._set_timer()
         if self._due and not self._writing:
@@ -159,24 +161,24 @@ class Tails:
         if self._health.failed is None and (self._due or (not errors and self._logs and self._is_crowded())):
             self._begin_round()
 
-    def _not_written(self, log: TailLog, file: SegmentFile, error: OSError) -> None:
+    def _not_written(self, log: BufferedLog, file: SegmentFile, error: OSError) -> None:
         """Report that a write buffer could not be written to its file, so that producers are rejected.
 
         The buffer is kept, and the timer retries the write (rule J14).
         """
         if log.deleted and isinstance(error, FileNotFoundError):
-            file.give_up_tail(error)
+            file.give_up_buffer(error)
         else:
             self._health.write_failed(log.tp, error)
 
-    def _recount(self, log: TailLog, file: SegmentFile) -> None:
+    def _recount(self, log: BufferedLog, file: SegmentFile) -> None:
         """Free the written part of a file's write buffer.
 
         Any unwritten remainder is registered again as the newest buffer.
         """
         self._due.pop(file, None)
         del self._logs[file]
-        file.trim_tail()
+        file.trim_buffer()
         self.size += file.recount()
         if file.counted_bytes:
             self._add(log, file)
@@ -190,13 +192,13 @@ class Tails:
 
     def checkpoint(self) -> None:
         """At a checkpoint, let the write buffers' reserve file be deleted if the load no longer needs it."""
-        self.reserve.checkpoint(has_tails=bool(self._logs))
+        self.reserve.checkpoint(has_buffers=bool(self._logs))
 
     def release(self) -> None:
         """Discard all unwritten write buffers, because another broker may own the directory now (rule J16)."""
         self.reserve.release()
         for file in self._logs:
-            file.give_up_tail(NotWritten(errno.ECANCELED, "the log directory is closed"))
+            file.give_up_buffer(NotWritten(errno.ECANCELED, "the log directory is closed"))
         self._logs, self._due, self._steps, self.size = {}, {}, {}, 0
         if self._timer is not None:
             self._timer.cancel()
@@ -206,7 +208,7 @@ def _write(files: list[SegmentFile]) -> dict[SegmentFile, OSError]:
     errors = {}
     for file in files:
         try:
-            file.write_tail()
+            file.write_out_buffer()
         except OSError as error:
             errors[file] = error
     return errors

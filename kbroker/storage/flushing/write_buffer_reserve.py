@@ -1,6 +1,6 @@
-"""`TailReserve`: a file that reserves the disk space needed to write out the tails, or write buffers (rule J15).
+"""`WriteBufferReserve`: a file that reserves the disk space needed to write out the write buffers (rule J15).
 
-The records in a tail may be acknowledged, so writing them must succeed even on a full disk. Until they are written,
+The records in a buffer may be acknowledged, so writing them must succeed even on a full disk. Until they are written,
 nothing can be deleted or truncated, and without space a startup could not replay them.
 
 The file grows with the journal's traffic, so an idle broker does not have one. It does not grow while a slow disk is
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-TAIL_RESERVE_FILE: Final = "tails.reserve"
-# The limit for all write buffers (tails) together. Above it, batches are written directly to their segments.
-TAILS_BYTES_MAX: Final = 16 << 20
+WRITE_BUFFER_RESERVE_FILE: Final = "tails.reserve"
+# The limit for all write buffers together. Above it, batches are written directly to their segments.
+WRITE_BUFFERS_BYTES_MAX: Final = 16 << 20
 # The smallest amount of write buffer data for which the reserve file is sized.
-TAILS_BYTES_MIN: Final = 64 << 10
+WRITE_BUFFERS_BYTES_MIN: Final = 64 << 10
 # Write buffers are enabled only under load: once the bytes journalled since the last checkpoint reach the journal's
 # size divided by this number. That is 1 MiB by default.
 BEGINS_AT_PART: Final = 256
@@ -39,8 +39,8 @@ BEGINS_AT_PART: Final = 256
 FREE_BYTES_MIN: Final = 64 << 20
 
 
-class TailReserve:
-    """Manages the file that reserves disk space for writing out the segments' in-memory write buffers (tails).
+class WriteBufferReserve:
+    """Manages the file that reserves disk space for writing out the segments' in-memory write buffers.
 
     The *allowance* is the number of bytes that those buffers may hold, because the file has reserved space for them.
     """
@@ -57,7 +57,7 @@ class TailReserve:
         journal_bytes: int,
     ) -> None:
         self._folder = path
-        self._path = f"{path}/{TAIL_RESERVE_FILE}"
+        self._path = f"{path}/{WRITE_BUFFER_RESERVE_FILE}"
         self._disk = disk
         self._threads = threads
         self._queue = queue
@@ -65,7 +65,7 @@ class TailReserve:
         self._health = health
         # The file is synced as it grows, because the system would otherwise write all of it in one burst.
         self._reserve = Reserve(disk, self._path)
-        self._bytes_max = self._configured_bytes_max = min(TAILS_BYTES_MAX, journal_bytes)
+        self._bytes_max = self._configured_bytes_max = min(WRITE_BUFFERS_BYTES_MAX, journal_bytes)
         self._begins_at = journal_bytes // BEGINS_AT_PART
         self._wanted = 0  # the bytes of write buffers that the file is sized to cover
         self._journalled = 0  # bytes journalled since the last checkpoint
@@ -108,7 +108,7 @@ class TailReserve:
     def _grow(self) -> None:
         if self.idle and not self._suspended and self._pacer.can_afford(self._bytes_max):
             before = self._wanted
-            wanted = self._wanted = min(self._bytes_max, max(2 * self._journalled, TAILS_BYTES_MIN))
+            wanted = self._wanted = min(self._bytes_max, max(2 * self._journalled, WRITE_BUFFERS_BYTES_MIN))
             self._reserve.resize(self.size_bytes)
             self._unfilled, self.idle = wanted - before + (wanted - before) // 4, False
             Job(self._growth(wanted), self._queue, partial(self._grown, wanted)).start()
@@ -164,16 +164,16 @@ class TailReserve:
         """
         return self._health.reserve.spend(partial(self._reserve.spend, write))
 
-    def checkpoint(self, *, has_tails: bool) -> None:
+    def checkpoint(self, *, has_buffers: bool) -> None:
         """At a checkpoint, disable the write buffers if the journal was hardly used or the reserve file has shrunk.
 
-        The reserve file is then deleted too, unless `has_tails` says that some buffers are still unwritten.
+        The reserve file is then deleted too, unless `has_buffers` says that some buffers are still unwritten.
         """
         is_unused, self._journalled = self._journalled <= self._begins_at, 0
         if self._wanted and self.idle and (is_unused or self._suspended or self._reserve.missing):
             self._allowance = 0
             self._suspended = True
-            if not has_tails:
+            if not has_buffers:
                 self._threads.run(self.remove, self._removed)
                 self.idle = False
 

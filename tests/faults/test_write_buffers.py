@@ -35,7 +35,7 @@ def broker(tmp_path, disk):
     one.close()
 
 
-def write_until_paused_with_tails(broker):
+def write_until_paused_with_buffers(broker):
     """Return the acknowledged values, in the order in which the partitions took turns."""
     wire, values = broker.wire(), []
     for number in range(BATCHES_MAX):
@@ -55,7 +55,7 @@ def write_until_paused_with_tails(broker):
 def test_acknowledged_records_that_no_segment_has_find_room_on_a_full_disk(broker, disk, ending):
     with broker.admin() as admin:
         admin.create_topic("t", PARTITIONS)
-    values = write_until_paused_with_tails(broker)
+    values = write_until_paused_with_buffers(broker)
 
     disk.fill()
     if ending == "kill":
