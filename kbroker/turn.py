@@ -5,8 +5,8 @@ the work runs in four phases: write the logs, start the fsyncs, settle the parti
 and send the responses. The first three phases repeat until they have no work left. If an object raises an error, its
 `failed` method is called, and the turn continues.
 
-Bulk connections, which transfer many bytes, are served last. Each gets one bounded portion of I/O (a share), in
-round-robin order and for a limited time per turn. A small request therefore waits for about one share, however many
+Bulk connections, which transfer many bytes, are served last. Each gets one bounded portion of I/O, in
+round-robin order and for a limited time per turn. A small request therefore waits for about one portion, however many
 large requests are in progress.
 """
 
@@ -19,8 +19,8 @@ from typing import Final, Protocol
 # The bounds of the time per loop iteration for serving bulk connections, which have many bytes to transfer. Within these
 # bounds, bulk connections get as much time as all other work has used since they were last served, so that many small
 # requests cannot starve large ones. After that time no further connection is served, but the last one may exceed it.
-SHARES_SECONDS_MIN: Final = 0.0005
-SHARES_SECONDS_MAX: Final = 0.002
+BULK_SECONDS_MIN: Final = 0.0005
+BULK_SECONDS_MAX: Final = 0.002
 
 
 class Writer(Protocol):
@@ -95,7 +95,7 @@ class Turn:
 
     __slots__ = (
         "_bulk_connections",
-        "_shares_ended_at",
+        "_bulk_ended_at",
         "buffer_holders",
         "busy",
         "monotonic",
@@ -123,8 +123,8 @@ class Turn:
         self.buffer_holders: list[BufferHolder] | None = None
         self.monotonic: Callable[[], float] = _no_time  # the loop's clock
         self._bulk_connections: deque[BulkConnection] = deque()
-        # The time at which `_give_shares` last finished with bulk connections still waiting, or 0 if none were.
-        self._shares_ended_at = 0.0
+        # The time at which `_serve_bulk` last finished with bulk connections still waiting, or 0 if none were.
+        self._bulk_ended_at = 0.0
 
     def attach(
         self,
@@ -179,7 +179,7 @@ class Turn:
         if not self.busy:
             self._work()
 
-    def share(self, item: BulkConnection) -> None:
+    def queue_bulk(self, item: BulkConnection) -> None:
         """Call `item.serve_bulk()` after the responses are sent, in this loop iteration or a later one."""
         self._bulk_connections.append(item)
         if not self.busy:
@@ -199,26 +199,26 @@ class Turn:
             if self.on_broken is not None:
                 self.on_broken(raised)
 
-    def run(self, *, shares: bool = True) -> None:
+    def run(self, *, bulk: bool = True) -> None:
         """Run the deferred work. The loop calls this at the end of each iteration in which `busy` is set.
 
-        `shares=False` skips the bulk connections. The loop passes False if it has not polled its sockets since the last
+        `bulk=False` skips the bulk connections. The loop passes False if it has not polled its sockets since the last
         call.
         """
         self._write_and_send()
-        if shares and self._bulk_connections:
-            self._give_shares()
+        if bulk and self._bulk_connections:
+            self._serve_bulk()
             self._write_and_send()
         # If work remains, the loop polls its sockets without blocking and then calls `run` again.
         self.busy = bool(self.writes or self.syncs or self.settles or self.sends or self._bulk_connections)
         if self.busy and self.wake is not None:
             self.wake()
 
-    def _give_shares(self) -> None:
+    def _serve_bulk(self) -> None:
         waiting = self._bulk_connections
         now = self.monotonic()
-        others_seconds = now - self._shares_ended_at if self._shares_ended_at else 0.0
-        until = now + min(max(others_seconds, SHARES_SECONDS_MIN), SHARES_SECONDS_MAX)
+        others_seconds = now - self._bulk_ended_at if self._bulk_ended_at else 0.0
+        until = now + min(max(others_seconds, BULK_SECONDS_MIN), BULK_SECONDS_MAX)
         # A connection that registers again during this loop waits for the next call.
         for _ in range(len(waiting)):
             connection = waiting.popleft()
@@ -229,7 +229,7 @@ class Turn:
             now = self.monotonic()
             if now >= until:
                 break
-        self._shares_ended_at = now if waiting else 0.0
+        self._bulk_ended_at = now if waiting else 0.0
 
     def _write_and_send(self) -> None:
         """Write the logs, start the fsyncs, advance the high watermarks, and send the responses.

@@ -82,7 +82,7 @@ def test_an_item_that_fails_fails_alone():
 
 def test_shares_come_after_the_sends_and_what_they_ask_for_is_done_in_the_same_turn():
     turn, said = Turn(), []
-    turn.share(Item(said, "share", lambda: turn.send(Item(said, "its response"))))
+    turn.queue_bulk(Item(said, "share", lambda: turn.send(Item(said, "its response"))))
     turn.send(Item(said, "send"))
 
     turn.run()
@@ -94,7 +94,7 @@ def test_shares_wait_for_the_next_turn_when_their_time_is_over_and_get_as_much_a
     turn, said = Turn(), []
     turn.monotonic = lambda: len(said) * 0.0006
     for name in "abcde":
-        turn.share(Item(said, name))
+        turn.queue_bulk(Item(said, name))
 
     turn.run()
     assert (["a"], True) == (said, turn.busy)

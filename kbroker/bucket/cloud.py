@@ -43,9 +43,9 @@ CONNECT_SECONDS = 5
 # BACKOFF_FACTOR times the previous backoff.
 RETRIES = 5
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX, BACKOFF_FACTOR = 0.5, 5.0, 3
-# obstore stops retrying a request after RETRY_SHARE times the read timeout, or after RETRY_SECONDS_MAX if that is
+# obstore stops retrying a request after RETRY_FACTOR times the read timeout, or after RETRY_SECONDS_MAX if that is
 # shorter. A factor just below 2 allows one retry after a timeout.
-RETRY_SHARE = 1.9
+RETRY_FACTOR = 1.9
 RETRY_SECONDS_MAX = 20.0
 
 # For each URL scheme, the environment variables that obstore would read itself, mapped to its config keys.
@@ -209,7 +209,7 @@ class CloudBucket:
             options["root_certificate"] = self._authorities_in(bundle)
         retries = {
             "max_retries": RETRIES,
-            "retry_timeout": timedelta(seconds=min(RETRY_SHARE * stall_seconds, RETRY_SECONDS_MAX)),
+            "retry_timeout": timedelta(seconds=min(RETRY_FACTOR * stall_seconds, RETRY_SECONDS_MAX)),
             "backoff": {
                 "init_backoff": timedelta(seconds=BACKOFF_SECONDS_MIN),
                 "max_backoff": timedelta(seconds=BACKOFF_SECONDS_MAX),

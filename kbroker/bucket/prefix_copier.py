@@ -66,9 +66,9 @@ COPIES_AT_ONCE = 4
 # The number of an archive's objects that a worker thread returns to the event loop at a time.
 OBJECTS_PER_STEP = 64
 # The backoff after a failed attempt to copy archives from former prefixes starts at RETRY_SECONDS_MIN, and doubles up to
-# RETRY_SHARE_MAX times `kbroker.bucket.sweep.interval.ms`. The cap depends on that interval because an attempt sends
+# RETRY_FRACTION_MAX times `kbroker.bucket.sweep.interval.ms`. The cap depends on that interval because an attempt sends
 # about as many requests as the bucket's garbage collection.
-RETRY_SECONDS_MIN, RETRY_SHARE_MAX = 2.0, 0.1
+RETRY_SECONDS_MIN, RETRY_FRACTION_MAX = 2.0, 0.1
 # The minimum time between two updates of the lost objects in the metadata log while archives are being copied. Copying
 # may take days, so losses are committed as they are found.
 HOLD_SECONDS = 1.0
@@ -187,7 +187,7 @@ class PrefixCopier:
         if problem and problem != self.problem:
             log = logger.error if self._lost.problem else logger.warning
             log("tiered records not copied", former=",".join(self._state.former_urls), why=problem)
-        seconds_max = self._context.settings.kbroker_bucket_sweep_interval_ms * 0.001 * RETRY_SHARE_MAX
+        seconds_max = self._context.settings.kbroker_bucket_sweep_interval_ms * 0.001 * RETRY_FRACTION_MAX
         self._retry_seconds = max(min(2 * self._retry_seconds, seconds_max), RETRY_SECONDS_MIN)
         self._retry_at = self._context.clock.monotonic() + self._retry_seconds
         self._job, self.problem = None, problem

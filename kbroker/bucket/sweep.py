@@ -57,7 +57,7 @@ OBJECTS_PER_GROUP = 32
 # caused the failures, it protects the remaining objects too, because they are newer.
 FAILURES_MAX = 5
 # A failed sweep is retried after this fraction of the sweep interval, unless it failed on delete-protected objects.
-RETRY_SHARE = 0.1
+RETRY_FRACTION = 0.1
 
 
 class Now(NamedTuple):
@@ -95,7 +95,7 @@ class Sweeper:
         interval_ms = self._context.settings.kbroker_bucket_sweep_interval_ms
         if swept_ms < 0 or (self._job is not None and not self._job.ended):
             return False
-        if self._context.clock.monotonic() < self._tried_at + interval_ms * 0.001 * RETRY_SHARE:
+        if self._context.clock.monotonic() < self._tried_at + interval_ms * 0.001 * RETRY_FRACTION:
             return False
         has_failed = self._needs_retry or self._context.cluster.state.backup.lost_objects > 0
         return has_failed or self._running_time.now_ms() - swept_ms >= interval_ms

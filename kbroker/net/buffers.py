@@ -25,14 +25,14 @@ DECODED_SIZE_MIN: Final = 64 << 10
 # The default request memory budget is a quarter of the machine's memory, clamped between OWN_LIMIT_MIN and OWN_LIMIT_MAX.
 # The minimum fits the largest request. A budget above the maximum is not needed, because producers do not have that much
 # data in flight.
-OWN_LIMIT_SHARE = 4
+OWN_LIMIT_DIVISOR = 4
 OWN_LIMIT_MIN = 128 << 20
 OWN_LIMIT_MAX = 1 << 30
 
 
 def own_limit(memory_bytes: int) -> int:
     """Return the default budget for requests on a machine with this much memory."""
-    return min(max(memory_bytes // OWN_LIMIT_SHARE, OWN_LIMIT_MIN), OWN_LIMIT_MAX)
+    return min(max(memory_bytes // OWN_LIMIT_DIVISOR, OWN_LIMIT_MIN), OWN_LIMIT_MAX)
 
 
 class Taker(Protocol):

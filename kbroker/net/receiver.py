@@ -15,7 +15,7 @@ from kbroker.net.buffers import DECODED_SIZE_MIN, SHARED_SIZE, Buffers
 from kbroker.net.foreign_protocols import HEAD_BYTES, explain_head
 from kbroker.net.responses import UNANSWERED_MAX, ResponseQueue
 from kbroker.net.split_frame import HeldRequest, SplitFrame
-from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
+from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, PORTION_BYTES, Stream, closed
 from kbroker.protocol.frames import FRAME_SIZE_MIN, SIZE_BYTES
 from kbroker.turn import Turn
 
@@ -50,13 +50,13 @@ class Receiver:
         "_frame_size_max",
         "_handled_frame",
         "_handled_size",
+        "_is_bulk_queued",
         "_loud",
         "_on_frame",
         "_owner",
         "_pauses",
         "_recv_into",
         "_responses",
-        "_share_asked",
         "_split_frame",
         "_stream",
         "_tls",
@@ -103,7 +103,7 @@ class Receiver:
         self._unhandled: bytes | None = None
         # Whether the last read was large or slow. If so, the next read waits until other connections have been served.
         self._loud = False
-        self._share_asked = False  # whether a call of `serve_bulk` is scheduled
+        self._is_bulk_queued = False  # whether a call of `serve_bulk` is scheduled
 
     def route(
         self, on_frame: Callable[[Any, memoryview, int, int], None], admit: Callable[[int], None] | None
@@ -174,13 +174,13 @@ class Receiver:
         Reading now would be unsafe, because the caller may be handling another connection's frames in the shared
         buffer.
         """
-        if not self._share_asked:
-            self._share_asked = True
-            self._turn.share(self)
+        if not self._is_bulk_queued:
+            self._is_bulk_queued = True
+            self._turn.queue_bulk(self)
 
     def serve_bulk(self) -> None:
         """Do the read that `_read_later` scheduled, unless reading has been suspended since. Called by the `Turn`."""
-        self._share_asked = self._loud = False
+        self._is_bulk_queued = self._loud = False
         if self._responses.open and not self.is_stopped():
             self.on_readable()
 
@@ -280,7 +280,7 @@ class Receiver:
     def _handle_each(self, view: memoryview, data: bytearray, size: int) -> int:
         at = 0
         responses = self._responses
-        turn_share = responses.unsent_bytes + TURN_RESPONSE_BYTES_MAX
+        unsent_bytes_max = responses.unsent_bytes + TURN_RESPONSE_BYTES_MAX
         monotonic = self._turn.monotonic
         until = monotonic() + TURN_SECONDS_MAX
         while size - at >= 4:
@@ -291,7 +291,7 @@ class Receiver:
                 self._check_size(end - at - 4)
             if self._pauses or self._split_frame is not None or responses.are_many():
                 break
-            if responses.unsent_bytes > turn_share or (at and monotonic() > until):
+            if responses.unsent_bytes > unsent_bytes_max or (at and monotonic() > until):
                 self._loud = True
                 self._read_later()
                 break
@@ -328,13 +328,13 @@ class Receiver:
                 self._split_frame = SplitFrame(self._buffers, size + SIZE_BYTES, rest, self._resume_reading)
 
     def _receive_split_frame(self, frame: SplitFrame) -> None:
-        """Read about SHARE_BYTES more of the frame, and handle the frame if it is then complete."""
+        """Read about PORTION_BYTES more of the frame, and handle the frame if it is then complete."""
         self._loud = frame.size >= LOUD_BYTES_MIN
         if frame.waits_for_budget:
             return self._watch()
-        share_ends = frame.received + SHARE_BYTES
+        portion_ends = frame.received + PORTION_BYTES
         while not frame.is_whole():
-            if frame.received >= share_ends:
+            if frame.received >= portion_ends:
                 return self._read_later()
             if not frame.reserve():
                 return self._watch()

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from kbroker.net.buffers import Buffers
-from kbroker.net.streams import SHARE_BYTES, Plain, Stream
+from kbroker.net.streams import PORTION_BYTES, Plain, Stream
 from kbroker.seams import Buffer, Threads
 from kbroker.storage.segments.region import Region
 
@@ -17,9 +17,9 @@ from kbroker.storage.segments.region import Region
 REGION_MAP_MIN: Final = 32 << 10
 # A piece that starts within this many bytes of the end of its file is copied instead of mapped. The file grows, so each
 # read near its end would need a new map.
-UNMAPPED_END_BYTES: Final = SHARE_BYTES
+UNMAPPED_END_BYTES: Final = PORTION_BYTES
 # A file region of at least this size may be sent with sendfile.
-REGION_SENDFILE_MIN: Final = SHARE_BYTES
+REGION_SENDFILE_MIN: Final = PORTION_BYTES
 _HAS_SENDFILE: Final[bool] = sys.platform == "linux"
 # Errors of a file system that does not support sendfile.
 _NO_SENDFILE: Final = frozenset({errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP})
@@ -38,11 +38,11 @@ def piece_in_memory(region: Region) -> Buffer | None:
     `next_piece` and `send_piece` do not check for truncation, so call this function before them.
     """
     if region.archived is not None:
-        return region.archived.piece(region.at, min(region.size, SHARE_BYTES))
+        return region.archived.piece(region.at, min(region.size, PORTION_BYTES))
     if region.stale:
         raise OSError("the file was truncated before the response was sent")
     # Limit the size, because the result may be a copy that has to be made again if the socket accepts only a part.
-    return region.file.from_memory(region.at, min(region.size, SHARE_BYTES))
+    return region.file.from_memory(region.at, min(region.size, PORTION_BYTES))
 
 
 def next_piece(region: Region, stream: Stream, buffers: Buffers, taken: int) -> Buffer | None:

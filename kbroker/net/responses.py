@@ -29,7 +29,7 @@ from kbroker.net.send_limits import (
     TLS_LIMITS,
     SendLimits,
 )
-from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, SHARE_BYTES, Stream, closed
+from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, PORTION_BYTES, Stream, closed
 from kbroker.observe.meters import RequestMeter
 from kbroker.protocol.frames import encode_response
 from kbroker.protocol.wire import Message
@@ -76,12 +76,12 @@ class ResponseQueue(Sender, BulkConnection):
         "_active",
         "_buffers",
         "_gather_bytes_max",
+        "_is_bulk_queued",
         "_limits",
         "_loading",
         "_on_first",
         "_owner",
         "_send_one",
-        "_share_asked",
         "_stream",
         "_threads",
         "_tls",
@@ -120,7 +120,7 @@ class ResponseQueue(Sender, BulkConnection):
         self.socket_full = False  # if true, nothing is sent until the socket is writable
         self._loading = False  # whether the next piece of a file region is being loaded
         self._active = True  # whether bytes were sent since the last `was_active`
-        self._share_asked = False  # whether a call of `serve_bulk` is scheduled
+        self._is_bulk_queued = False  # whether a call of `serve_bulk` is scheduled
         self._on_first: Callable[[None], None] | None = None  # the callback passed to `when_first`
 
     def are_many(self) -> bool:
@@ -260,21 +260,21 @@ class ResponseQueue(Sender, BulkConnection):
 
     def serve_bulk(self) -> None:
         """Send the next part of large responses. Called by the Turn."""
-        self._share_asked = False
+        self._is_bulk_queued = False
         if self.open and not self.socket_full:
-            self._send_ready(in_share=True)
+            self._send_ready(is_bulk=True)
 
     def failed(self, error: BaseException) -> None:
         """Close after a failure of `send_out` or `serve_bulk`. Called by the Turn."""
         self.close(error)
 
-    def _send_ready(self, *, was_full: bool = False, in_share: bool = False) -> None:
+    def _send_ready(self, *, was_full: bool = False, is_bulk: bool = False) -> None:
         """Send until a response is not ready, the socket is full, or the remainder must wait for `serve_bulk`.
 
-        `was_full` means that the socket has just become writable. `serve_bulk` sets `in_share`, which raises the number
-        of bytes to send from LOUD_BYTES_MIN to SHARE_BYTES.
+        `was_full` means that the socket has just become writable. `serve_bulk` sets `is_bulk`, which raises the number
+        of bytes to send from LOUD_BYTES_MIN to PORTION_BYTES.
         """
-        bytes_left = SHARE_BYTES if in_share else LOUD_BYTES_MIN
+        bytes_left = PORTION_BYTES if is_bulk else LOUD_BYTES_MIN
         waiting = self.waiting
         self.scheduled = False
         was_stopped = self.are_many()
@@ -306,11 +306,11 @@ class ResponseQueue(Sender, BulkConnection):
                 if kind is list:
                     self._unpack_first(first)
                     continue
-                if bytes_left <= 0 or (not in_share and self._large_region_is_next()):
-                    self._ask_for_share()
+                if bytes_left <= 0 or (not is_bulk and self._large_region_is_next()):
+                    self._queue_bulk()
                     break
                 pieces = len(waiting)
-                sent = self._send_gathered(in_share)
+                sent = self._send_gathered(is_bulk)
                 if sent < 0:
                     break
                 bytes_left -= max(sent, SEND_BYTES_COUNTED_MIN, (pieces - len(waiting)) * PIECE_BYTES_COUNTED)
@@ -331,10 +331,10 @@ class ResponseQueue(Sender, BulkConnection):
             item = waiting[1]
         return type(item) is Region and item.size >= LOUD_BYTES_MIN
 
-    def _ask_for_share(self) -> None:
-        if not self._share_asked:
-            self._share_asked = True
-            self._turn.share(self)
+    def _queue_bulk(self) -> None:
+        if not self._is_bulk_queued:
+            self._is_bulk_queued = True
+            self._turn.queue_bulk(self)
 
     def _unpack_first(self, parts: list[Any]) -> None:
         """Replace the first response by its parts."""
@@ -342,7 +342,7 @@ class ResponseQueue(Sender, BulkConnection):
         waiting.popleft()
         waiting.extendleft([part for part in parts[::-1] if len(part)])
 
-    def _send_gathered(self, in_share: bool) -> int:
+    def _send_gathered(self, is_bulk: bool) -> int:
         """Send the ready responses and file regions at the front of the queue with one system call.
 
         At most one large region is included. Return the number of bytes sent, or -1 if the remainder must wait.
@@ -353,7 +353,7 @@ class ResponseQueue(Sender, BulkConnection):
         has_large = may_be_mapped = must_load = False
         limits = self._limits
         small_max = limits.small_region_bytes
-        taken_max = limits.share_bytes if in_share else GATHER_BYTES_MAX
+        taken_max = limits.portion_bytes if is_bulk else GATHER_BYTES_MAX
         for index in range(min(len(waiting), GATHER_PIECES_MAX)):
             item = waiting[index]
             if type(item) is Slot and type(item.encoded) is bytes:

@@ -134,7 +134,7 @@ class SelectorNet:
         # block.
         at_once = turn.busy
         if at_once:
-            turn.run(shares=False)
+            turn.run(bulk=False)
         for _ in range(ROUNDS_MAX):
             # epoll rounds the time up to whole milliseconds.
             wait = 0.0 if at_once else max(min(deadline, timers.next_at) - now, 0.0)
@@ -149,7 +149,7 @@ class SelectorNet:
             if timers.next_at <= now:
                 timers.run_due(now)
                 if turn.busy:
-                    turn.run(shares=False)
+                    turn.run(bulk=False)
                 now = _monotonic()
             at_once = turn.busy  # do not block while deferred work remains
             if theirs or now >= deadline or loop is None or loop.ready or loop.next_timer() is not next_timer:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from kbroker.net.buffers import SHARED_SIZE, Budget, Buffers
-from kbroker.net.streams import SHARE_BYTES
+from kbroker.net.streams import PORTION_BYTES
 from kbroker.seams import PooledBuffer
 
 # Beyond its first SHARED_SIZE bytes, a frame reserves memory from the budget in steps of this size. The first bytes
@@ -83,11 +83,11 @@ class SplitFrame:
         self._resume_reading()
 
     def receive(self, recv_into: Callable[[memoryview], int]) -> int:
-        """Read once, at most SHARE_BYTES and within the reserved memory.
+        """Read once, at most PORTION_BYTES and within the reserved memory.
 
         Return the byte count, or 0 at the end of the stream.
         """
-        count = recv_into(self.view[self.received : min(self._granted, self.received + SHARE_BYTES)])
+        count = recv_into(self.view[self.received : min(self._granted, self.received + PORTION_BYTES)])
         self.received += count
         return count
 

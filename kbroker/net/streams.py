@@ -14,11 +14,11 @@ JOIN_BYTES_MAX: Final = 16 << 10
 REGION_PIECE_MAX: Final = 1 << 20
 
 # A connection that transfers this many bytes at a time counts as a bulk connection. It is served in limited portions,
-# after the other connections (`Turn.share`).
+# after the other connections (`Turn.queue_bulk`).
 LOUD_BYTES_MIN: Final = 64 << 10
 # The bytes that a bulk connection transfers before the next connection is served. This takes about 0.1 ms, or four
 # times as long with TLS.
-SHARE_BYTES: Final = 256 << 10
+PORTION_BYTES: Final = 256 << 10
 
 # The exceptions that a stream raises if an operation would block.
 AGAIN: Final = (BlockingIOError, InterruptedError)

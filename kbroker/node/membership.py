@@ -348,7 +348,7 @@ class Membership:
                 lambda: all(each in state.unfenced for each in links.voters if each in links.connected),
                 OTHERS_SECONDS,
             )
-        await self._restoring.lead_share(services, self._propose)
+        await self._restoring.lead_preferred_partitions(services, self._propose)
         logger.info(
             "broker registered", cluster=state.cluster_id, broker=links.node_id, controller=self.log.leader
         )

@@ -36,7 +36,7 @@ STOP_SECONDS = 50.0
 STOP_SECONDS_AFTER_BACKUP = 30.0
 # The fraction of kbroker.stop.timeout.ms that may be spent waiting for consumers to find the new leaders. The rest is
 # reserved for the disk.
-NOTICE_SHARE_MAX = 0.25
+NOTICE_FRACTION_MAX = 0.25
 # How long appended records may take to be flushed and acknowledged. A hanging disk must not prevent the stop.
 FLUSH_SECONDS, FAILED_DISK_FLUSH_SECONDS = 10.0, 0.2
 
@@ -125,7 +125,7 @@ class Shutdown:
     async def _give_notice(self, began: float) -> None:
         """Move the leaders, and give consumers time to find them. The time limit counts from `began`."""
         settings = self._services.settings
-        seconds = min(settings.kbroker_stop_notice_ms / 1000, timeout_seconds(settings) * NOTICE_SHARE_MAX)
+        seconds = min(settings.kbroker_stop_notice_ms / 1000, timeout_seconds(settings) * NOTICE_FRACTION_MAX)
         if seconds and not isinstance(self._membership, Standalone):
             await StopNotice(
                 self._services,

@@ -38,7 +38,7 @@ from kbroker.server.metadata_cache import MetadataCache
 from kbroker.server.producer_ids import ProducerIds
 from kbroker.server.quotas.limits import Quotas
 from kbroker.server.readers import Readers
-from kbroker.server.services import IS_ABOVE_SHARE, Services
+from kbroker.server.services import IS_ABOVE_THRESHOLD, Services
 from kbroker.server.share_sessions import ShareSessions
 from kbroker.server.unsupported_clients import UnsupportedClients
 from kbroker.share.shares import Shares
@@ -195,7 +195,9 @@ def build_services(
         controller_counts=membership.controller_counts,
         backup=backup,
     )
-    calls.serve(IS_ABOVE_SHARE, lambda _, answer: answer([services.disk_retention.survey.is_above_share()]))
+    calls.serve(
+        IS_ABOVE_THRESHOLD, lambda _, answer: answer([services.disk_retention.survey.is_above_threshold()])
+    )
     if services.authenticator and services.authorizer:
         services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)
     return services

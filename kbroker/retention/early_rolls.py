@@ -50,7 +50,7 @@ class EarlyRolls:
             log_bytes += log.size
             if log.size and (
                 not log.config.is_segment_size_set
-                or (space.has_share and may_lose_records(log.tp.topic, log.config))
+                or (space.has_threshold and may_lose_records(log.tp.topic, log.config))
             ):
                 active[log] = log.segments[-1].size
             yield 1

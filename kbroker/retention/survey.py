@@ -98,7 +98,7 @@ class Survey:
         percent = self._settings.kbroker_retention_disk_percent
         return Usage(disk.total_bytes(path), disk.free_bytes(path), {}, percent)
 
-    def is_above_share(self) -> bool:
+    def is_above_threshold(self) -> bool:
         """Return whether the disk is so full that archived segments should be deleted locally."""
         try:
             return excess_bytes(self.space()) > 0
@@ -155,7 +155,7 @@ class Survey:
             return None
         free_bytes = space.free_bytes + sum(sum(each.values()) for each in sealed.values())
         return Usage(
-            space.total_bytes, free_bytes, sizes, space.share_percent, deletable_bytes, volume, sealed
+            space.total_bytes, free_bytes, sizes, space.threshold_percent, deletable_bytes, volume, sealed
         )
 
     def reading(self) -> Work[Reading]:
@@ -251,7 +251,7 @@ class Survey:
 
 def offload_percent(space: Usage) -> int:
     """Return the disk usage, in percent, above which archived segments are deleted locally."""
-    return space.share_percent if space.has_share else OFFLOAD_PERCENT
+    return space.threshold_percent if space.has_threshold else OFFLOAD_PERCENT
 
 
 def excess_bytes(space: Usage) -> int:

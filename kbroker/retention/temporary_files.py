@@ -14,9 +14,9 @@ from kbroker.retention.feedback import Reading
 from kbroker.retention.survey import offload_percent
 from kbroker.storage.directory import LogDirectory
 
-# The journal and the write buffers' disk reserve may use 1/BEYOND_SHARE_PARTS of the space above the disk usage
+# The journal and the write buffers' disk reserve may use 1/BEYOND_THRESHOLD_PARTS of the space above the disk usage
 # limit. The rest is for the records that arrive while old ones are being deleted.
-BEYOND_SHARE_PARTS = 3
+BEYOND_THRESHOLD_PARTS = 3
 # Even with a usage limit near 100 %, the journal and the write buffers' disk reserve may use 1/DISK_PARTS_MAX of the
 # disk. A smaller journal would fill up, and each partition would then have to fsync its own files.
 DISK_PARTS_MAX = 32
@@ -41,8 +41,8 @@ class TemporaryFiles:
         """
         percent = offload_percent(space)
         beyond_bytes = space.total_bytes * (100 - percent) // 100
-        size_bytes = max(beyond_bytes // BEYOND_SHARE_PARTS, space.total_bytes // DISK_PARTS_MAX)
-        self._directory.limit_journal(size_bytes if space.has_share or offloads else sys.maxsize)
+        size_bytes = max(beyond_bytes // BEYOND_THRESHOLD_PARTS, space.total_bytes // DISK_PARTS_MAX)
+        self._directory.limit_journal(size_bytes if space.has_threshold or offloads else sys.maxsize)
 
     def shrink_if_idle(self, reading: Reading) -> None:
         """Start a checkpoint if writes have stopped. Call this with each reading that is above the disk usage limit."""

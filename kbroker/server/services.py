@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 # An inter-broker call that asks a replica whether its disk is over its usage limit. The leader of a tiered partition that
 # is being restored or mirrored sends it, with its own node id as the argument.
-IS_ABOVE_SHARE = Method(24, list[int], list[bool])
+IS_ABOVE_THRESHOLD = Method(24, list[int], list[bool])
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,9 +28,9 @@ _MANUAL = "docs/bad-disk.md"
 FREE_BYTES_AGAIN = 16 * 1024 * 1024
 # A small disk need not reach FREE_BYTES_AGAIN. It accepts writes again once its free space has grown by 1/100 of its
 # size since the failed write.
-FREE_SHARE_AGAIN = 100
+FREE_DIVISOR_AGAIN = 100
 # A disk also accepts writes again whenever 1/8 of it is free.
-FREE_SHARE_ENOUGH = 8
+FREE_DIVISOR_ENOUGH = 8
 # The free inodes that are needed to accept writes again. A roll creates four files, and the disk space reserve
 # recreates its SPARE_FILES.
 FREE_INODES_AGAIN = 16
@@ -166,8 +166,8 @@ class DirectoryHealth:
 
     def _has_space(self) -> bool:
         total = self._volume_bytes = self._disk.total_bytes(self._path)
-        gained = (self._free_when_full or 0) + total // FREE_SHARE_AGAIN
-        again = min(FREE_BYTES_AGAIN, gained, total // FREE_SHARE_ENOUGH)
+        gained = (self._free_when_full or 0) + total // FREE_DIVISOR_AGAIN
+        again = min(FREE_BYTES_AGAIN, gained, total // FREE_DIVISOR_ENOUGH)
         return self._disk.free_bytes(self._path) >= again and not self._lacks_inodes()
 
     def _lacks_inodes(self) -> bool:
@@ -186,7 +186,7 @@ class DirectoryHealth:
             free = self._disk.free_bytes(self._path)
             # Blame the inodes only if bytes are still free, because XFS also reports no free inodes when it is merely
             # out of space.
-            self._is_out_of_inodes = self._lacks_inodes() and free > self.volume_bytes // FREE_SHARE_AGAIN
+            self._is_out_of_inodes = self._lacks_inodes() and free > self.volume_bytes // FREE_DIVISOR_AGAIN
             self._free_when_full = 0 if self._is_out_of_inodes else free
             if self._has_space():
                 self._free_when_full = None

@@ -1064,7 +1064,7 @@ def test_a_large_response_leaves_in_shares_and_none_of_it_with_the_small_respons
     wire = Wire()
     wire.connection.responses.put([b"header", region_of(FakeFile(DATA), 0, len(DATA))])
 
-    wire.turn.run(shares=False)
+    wire.turn.run(bulk=False)
     assert b"" == wire.sent
     wire.turn.run()
     assert 0 < len(wire.sent) < len(DATA) / 2

@@ -224,7 +224,9 @@ def read_slowly(pair_of, file: SimpleNamespace, size: int, region_bytes: int) ->
 
 
 def limits_of(size: int) -> SendLimits:
-    return SendLimits(small_region_bytes=size, unjoined_region_bytes=size, share_bytes=size, frame_bytes=size)
+    return SendLimits(
+        small_region_bytes=size, unjoined_region_bytes=size, portion_bytes=size, frame_bytes=size
+    )
 
 
 @pytest.mark.parametrize(

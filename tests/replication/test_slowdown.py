@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbroker.replication.leader.slowdown import RATE_SHARE, SAMPLE_SECONDS, SAMPLES, Slowdown
-from kbroker.storage.pacing.admission import PRODUCERS_SHARE_MIN
+from kbroker.replication.leader.slowdown import RATE_FRACTION, SAMPLE_SECONDS, SAMPLES, Slowdown
+from kbroker.storage.pacing.admission import PRODUCERS_FRACTION_MIN
 from tests.support.storage import ManualClock
 
 DISK_RATE = 100e6
@@ -40,17 +40,19 @@ class SaturatedLeader:
 @pytest.mark.parametrize(
     ("copied", "expected"),
     [
-        pytest.param(20e6, RATE_SHARE * DISK_RATE - 20e6, id="the other leaders leave some of their share"),
-        pytest.param(60e6, RATE_SHARE * 40e6, id="the other leaders take on more"),
+        pytest.param(
+            20e6, RATE_FRACTION * DISK_RATE - 20e6, id="the other leaders leave some of their share"
+        ),
+        pytest.param(60e6, RATE_FRACTION * 40e6, id="the other leaders take on more"),
         pytest.param(
             DISK_RATE,
-            RATE_SHARE * PRODUCERS_SHARE_MIN * DISK_RATE,
+            RATE_FRACTION * PRODUCERS_FRACTION_MIN * DISK_RATE,
             id="the other leaders take the whole disk",
         ),
     ],
 )
 def test_the_limit_follows_the_other_leaders_but_stays_above_its_floor(copied, expected):
     leader = SaturatedLeader()
-    assert pytest.approx(RATE_SHARE * 50e6, rel=1e-3) == leader.limit_after(produced=50e6, copied=50e6)
+    assert pytest.approx(RATE_FRACTION * 50e6, rel=1e-3) == leader.limit_after(produced=50e6, copied=50e6)
 
     assert pytest.approx(expected, rel=1e-3) == leader.limit_after(produced=10e6, copied=copied)

@@ -119,7 +119,7 @@ def test_a_slower_follower_with_small_writes_from_another_leader_catches_up_with
 
 @pytest.mark.long
 def test_a_slowdown_of_a_third_of_the_documented_size_misses_the_limit_of_a_catch_up(monkeypatch):
-    monkeypatch.setattr(slowdown, "RATE_SHARE", 0.93)
+    monkeypatch.setattr(slowdown, "RATE_FRACTION", 0.93)
     # On slow disks, the leader's measurement of its load varies so much that the catch-up sometimes meets the limit.
     with loaded(SATURATING, [0], [RATE] * 3) as (sim, flood):
         with pytest.raises(Violation, match="a catch-up within"):

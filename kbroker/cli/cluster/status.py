@@ -115,7 +115,7 @@ def _show(document: dict[str, Any]) -> None:
     plan, backup = document["plan"], document["backup"]
     is_planned = plan["balancing"] or plan["leaving"] or plan["partitions_left"]
     _section(tables.CLUSTER, [document])
-    _section(tables.BROKERS, [each | {"disk_used": _share_used(each)} for each in document["brokers"]])
+    _section(tables.BROKERS, [each | {"disk_used": _disk_used(each)} for each in document["brokers"]])
     _section(tables.DEMOTED, document["demoted_brokers"])
     _section(tables.ABOVE_SHARE, document["above_share"])
     _section(tables.SATURATED, document["saturated_disks"])
@@ -190,7 +190,7 @@ def _section(table: Table, rows: Sequence[Row], *, rows_max: int | None = None) 
         click.echo()
 
 
-def _share_used(broker: Row) -> str | None:
+def _disk_used(broker: Row) -> str | None:
     if not broker["disk_bytes"] or broker["disk_free_bytes"] is None:
         return None
     return f"{1 - broker['disk_free_bytes'] / broker['disk_bytes']:.0%}"

@@ -25,7 +25,7 @@ BUSY_PERCENT = 10
 LIGHT_BYTES_PER_SECOND, LIGHT_PERCENT = 10 << 10, 1
 # No quota is proposed for a client that is throttled for at least this fraction of the time. It sends in bursts, and
 # the measurement may fall between two bursts.
-HELD_BACK_SHARE = 0.5
+HELD_BACK_FRACTION = 0.5
 IDLE_LIMITS = [f"{key}=1MiB" for key in BYTE_RATES]
 # The number of other clients that a warning lists by name. The remaining clients are only counted.
 NAMED_MAX = 3
@@ -78,7 +78,7 @@ class QuotaProposals:
         entity = row["user"], row["client_id"]
         usages, throttled_share = self._usage[entity].values(), self._throttled_share[entity]
         limits, is_idle = _half_of(usages), not any(any(each.values()) for each in usages)
-        if throttled_share >= HELD_BACK_SHARE or (throttled_share and is_idle):
+        if throttled_share >= HELD_BACK_FRACTION or (throttled_share and is_idle):
             return None, "this client is already throttled by a quota"
         if client.has_byte_limit and is_idle:
             return None, "this client is idle and already has a quota"

@@ -157,9 +157,9 @@ def _too_full(layout: Layout, brokers: list[int], *, may_delete: bool = False) -
     percent, option = layout.rooms[brokers[0]].limit
     if may_delete:
         percent, option = layout.aims.disk_percent_max, "kbroker.move.disk.percent.max"
-    has_share = may_delete and layout.usage[brokers[0]].has_share
-    too_few = ", and too few of its records can be deleted" * has_share
-    age = "lower kbroker.retention.disk.min.age.ms, " * has_share
+    has_threshold = may_delete and layout.usage[brokers[0]].has_threshold
+    too_few = ", and too few of its records can be deleted" * has_threshold
+    age = "lower kbroker.retention.disk.min.age.ms, " * has_threshold
     return (
         f"the disk of broker {_either(brokers)} would be over {percent}% full{too_few}. Free some space, "
         f"{age}or raise {option}"

@@ -47,13 +47,13 @@ def lack_of_room(state: ClusterState, usage: Mapping[int, Usage], moves: Sequenc
 
 def _refusal(broker: int, needed_bytes: int, room: Room, sharing: list[int]) -> str:
     percent, option = room.limit
-    has_share = percent < DISK_PERCENT_MAX
+    has_threshold = percent < DISK_PERCENT_MAX
     beside = (
         f", in addition to the copies to broker {', '.join(map(str, sharing))} on the same volume"
         * bool(sharing)
     )
     return (
         f"No replica was added: broker {broker} would get {size_text(needed_bytes)}, but its disk only has "
-        f"room for {size_text(max(0, room.free_bytes))}{f' below {option}={percent}' * has_share}{beside}. "
-        f"Delete records, enlarge the disk, {'raise that limit, ' * has_share}or choose another broker."
+        f"room for {size_text(max(0, room.free_bytes))}{f' below {option}={percent}' * has_threshold}{beside}. "
+        f"Delete records, enlarge the disk, {'raise that limit, ' * has_threshold}or choose another broker."
     )

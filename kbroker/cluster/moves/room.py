@@ -26,7 +26,7 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     total_bytes: int
     free_bytes: int
     sizes: dict[str, dict[int, int]] = {}
-    share_percent: int = -1
+    threshold_percent: int = -1
     deletable_bytes: int = 0  # the size of the segments that disk-based retention may delete now
     volume: str = ""  # identifies the volume, which brokers may share; empty if unknown
 
@@ -35,17 +35,17 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
     sealed: dict[str, dict[int, int]] = {}
 
     @property
-    def has_share(self) -> bool:
-        """Whether the broker deletes its oldest records when its disk is over `share_percent` full."""
-        return self.share_percent >= 0
+    def has_threshold(self) -> bool:
+        """Whether the broker deletes its oldest records when its disk is over `threshold_percent` full."""
+        return self.threshold_percent >= 0
 
     def room_bytes(self, percent: float | None = None) -> int:
         """Return the bytes that fit until the disk is `percent` full, or a negative number if it is already fuller.
 
-        `percent` defaults to `share_percent` if that is set, and to 100 otherwise.
+        `percent` defaults to `threshold_percent` if that is set, and to 100 otherwise.
         """
         if percent is None:
-            percent = self.share_percent if self.has_share else 100
+            percent = self.threshold_percent if self.has_threshold else 100
         return self.free_bytes - (self.total_bytes - int(self.total_bytes * percent // 100))
 
 
@@ -87,7 +87,7 @@ class Room:
     def bytes_with_deletion(self) -> int:
         """The bytes of new replicas that fit if disk-based retention deletes all the old records that it may."""
         usage = self._usage
-        if not usage.has_share:
+        if not usage.has_threshold:
             return self.free_bytes
         by_deleting = usage.room_bytes() + usage.deletable_bytes
         return max(usage.room_bytes(self._percent_max), by_deleting) - self._incoming.size_bytes
@@ -103,13 +103,13 @@ class Room:
         beyond = self._incoming.size_bytes - max(0, self._usage.room_bytes())
         return (
             beyond * self._own_bytes // self._incoming.size_bytes
-            if beyond > 0 and self._usage.has_share
+            if beyond > 0 and self._usage.has_threshold
             else 0
         )
 
     @property
     def limit(self) -> tuple[int, str]:
         """The disk percentage that limits `free_bytes`, and the name of the config that sets it."""
-        if self._usage.has_share and self._usage.share_percent <= self._percent_max:
-            return self._usage.share_percent, "kbroker.retention.disk.percent"
+        if self._usage.has_threshold and self._usage.threshold_percent <= self._percent_max:
+            return self._usage.threshold_percent, "kbroker.retention.disk.percent"
         return self._percent_max, "kbroker.move.disk.percent.max"

@@ -64,7 +64,9 @@ class Restoring:
             logger.warning("nothing is restored: --allow-partial has no effect without --restore")
         return opened
 
-    async def lead_share(self, services: Services, propose: Callable[[Command], Awaitable[object]]) -> None:
+    async def lead_preferred_partitions(
+        self, services: Services, propose: Callable[[Command], Awaitable[object]]
+    ) -> None:
         """After a restore, elect this broker wherever it is the preferred replica. The broker must be unfenced."""
         if self.has_restored:
             from kbroker.node.restore.election import lead_preferred

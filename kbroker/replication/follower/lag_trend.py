@@ -19,17 +19,17 @@ from kbroker.replication.least_squares import slope
 SAMPLE_SECONDS = 1.0
 # The fewest bytes that a follower must copy, per byte that producers append, to ask for a producer slowdown. A slower
 # follower would not catch up even with the slowdown.
-COPIED_SHARE_MIN = 0.5
+COPIED_RATIO_MIN = 0.5
 RECENT_SAMPLES = 5
 # The fewest bytes that a follower must copy, per byte that producers append, to count as catching up. The ratio is
 # measured over TRIAL_SAMPLES samples, with or without a producer slowdown.
-GAINING_SHARE_MIN = 1.02
+GAINING_RATIO_MIN = 1.02
 TRIAL_SAMPLES = 20
 # A follower's lag counts as stuck if it copies fewer bytes than this per byte that producers append. Catching up would
 # then take over ten times as long as the follower was down.
-STUCK_SHARE_MAX = 1.1
+STUCK_RATIO_MAX = 1.1
 # A follower that copies at least this many bytes, per byte that producers append, asks for no producer slowdown.
-COPIED_SHARE_MAX = 1.7
+COPIED_RATIO_MAX = 1.7
 # After a producer slowdown that did not help, the follower waits this long before asking again. This is also the
 # interval between warnings.
 REST_SECONDS = 180.0
@@ -74,23 +74,23 @@ class LagTrend:
         last = len(self._samples) - 1
         if last < RECENT_SAMPLES:
             return Verdict(asks=may_ask and now >= self._rests_until)
-        overall, recent = self._copied_share(0, last), self._copied_share(last - RECENT_SAMPLES, last)
-        if overall >= COPIED_SHARE_MAX:
+        overall, recent = self._copied_ratio(0, last), self._copied_ratio(last - RECENT_SAMPLES, last)
+        if overall >= COPIED_RATIO_MAX:
             self._slowed_samples = self._stuck_samples = 0
             return Verdict()
 
         gives_up = self._slowed_samples >= TRIAL_SAMPLES and not self._has_gained()
         if gives_up:
             self._slowed_samples, self._rests_until = 0, now + REST_SECONDS
-        asks = may_ask and recent >= COPIED_SHARE_MIN and now >= self._rests_until
+        asks = may_ask and recent >= COPIED_RATIO_MIN and now >= self._rests_until
 
-        parts = self._copied_share(0, last // 2), self._copied_share(last // 2, last), recent
+        parts = self._copied_ratio(0, last // 2), self._copied_ratio(last // 2, last), recent
         # The lag is "stuck" if it shrinks too slowly or not at all. Reporting that lets a leader slow its producers even
         # if its disk is not saturated. If one leader already slows them, report it without waiting for all samples.
         # Otherwise the other leaders' producers would use up the freed disk bandwidth.
-        is_stuck = (last == TRIAL_SAMPLES or is_slowed) and lag_bytes > 0 and max(parts) < STUCK_SHARE_MAX
-        has_no_gain = is_stuck and max(parts) < GAINING_SHARE_MIN
-        is_helped = is_slowed or min(parts) >= GAINING_SHARE_MIN
+        is_stuck = (last == TRIAL_SAMPLES or is_slowed) and lag_bytes > 0 and max(parts) < STUCK_RATIO_MAX
+        has_no_gain = is_stuck and max(parts) < GAINING_RATIO_MIN
+        is_helped = is_slowed or min(parts) >= GAINING_RATIO_MIN
         self._stuck_samples = 0 if is_helped else self._stuck_samples + has_no_gain
         # Delay the warning by a few samples, so that the leaders first have time to slow their producers.
         warns = gives_up or (
@@ -100,7 +100,7 @@ class LagTrend:
             self._quiet_until = now + REST_SECONDS
         return Verdict(asks, is_stuck, warns)
 
-    def _copied_share(self, first: int, last: int) -> float:
+    def _copied_ratio(self, first: int, last: int) -> float:
         (first_lag, first_copied), (last_lag, last_copied) = self._samples[first], self._samples[last]
         copied = last_copied - first_copied
         grown = copied + last_lag - first_lag
@@ -115,4 +115,4 @@ class LagTrend:
         in lag.
         """
         lag_rise, copied = (slope(range(len(each)), each) for each in zip(*self._samples, strict=True))
-        return copied > GAINING_SHARE_MIN * (copied + lag_rise)
+        return copied > GAINING_RATIO_MIN * (copied + lag_rise)

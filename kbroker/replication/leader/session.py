@@ -74,7 +74,7 @@ logger = logs.get_logger("replication")
 ANSWER_BYTES_MAX: Final = 2_000_000
 # A full response may exceed its size limit by this fraction, to include the partitions that have the fewest bytes to
 # send. This keeps a small write from waiting behind every partition that has a backlog.
-SMALL_WRITES_SHARE: Final = 0.25
+SMALL_WRITES_FRACTION: Final = 0.25
 # The interval of the timer that sends delayed high watermark updates. An update normally waits for its partition's next
 # records. After one full interval, it is added to the next response for any partition. If no response is sent for another
 # interval, the update is sent by itself. So the delay is at most three intervals.
@@ -420,7 +420,7 @@ class FollowerSession(Session, Settler):
 
     def _add_small_writes(self, answer: Answer) -> None:
         """Extend a full response with the in-sync partitions that have the fewest bytes to send."""
-        answer.extend(int(SMALL_WRITES_SHARE * ANSWER_BYTES_MAX))
+        answer.extend(int(SMALL_WRITES_FRACTION * ANSWER_BYTES_MAX))
         for feed in sorted(islice(self._ready, ENTRIES_MAX - answer.parts), key=Feed.unsent_bytes):
             if feed.unsent_bytes() >= answer.room:
                 return

@@ -4,19 +4,20 @@ The follower decides when to request a slowdown (see `follower/lag_watch.py`). W
 measures two rates over the last `SAMPLES` samples: the bytes that its producers send, and the bytes that it copies as a
 follower of other leaders. The slowdown begins if the leader's disk was saturated throughout these samples, or if a
 follower reports that its lag is stuck. The two rates at that moment are the *baseline*, and `Admission` limits the
-producers to `RATE_SHARE` of their baseline rate. The slowdown ends when no follower has requested it for `ASKED_SECONDS`.
+producers to `RATE_FRACTION` of their baseline rate. The slowdown ends when no follower has requested it for
+`ASKED_SECONDS`.
 
 A follower sends its request to all its leaders at the same time, so their baseline producer rates add up to the rate that
 it must copy. Each leader treats the bytes that it copies as the load of the other leaders, and adjusts its own limit:
 
-- If the other leaders use less than `RATE_SHARE` of their baseline, this leader's producers get the difference. One
+- If the other leaders use less than `RATE_FRACTION` of their baseline, this leader's producers get the difference. One
   producer usually writes to all leaders, so the lowest limit would otherwise set its pace on all of them.
 - If the other leaders exceed their baseline, for example because a leadership has moved, the excess is subtracted from
   this leader's baseline producer rate. Otherwise the limits of all leaders could add up to a disk's full speed.
 
-The limit never falls below a *floor*, which is `RATE_SHARE` of the bandwidth that producers are guaranteed on a saturated
-disk (`PRODUCERS_SHARE_MIN`). Without the floor, a leader with little traffic would have no room for another producer. An
-idle leader cannot measure its disk's speed, so the follower reports the speed of its own disk.
+The limit never falls below a *floor*, which is `RATE_FRACTION` of the bandwidth that producers are guaranteed on a
+saturated disk (`PRODUCERS_FRACTION_MIN`). Without the floor, a leader with little traffic would have no room for another
+producer. An idle leader cannot measure its disk's speed, so the follower reports the speed of its own disk.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.observe import logs
 from kbroker.replication.least_squares import slope
-from kbroker.storage.pacing.admission import PRODUCERS_SHARE_MIN
+from kbroker.storage.pacing.admission import PRODUCERS_FRACTION_MIN
 
 if TYPE_CHECKING:
     from kbroker.replication.roles import ReplicationCounters
@@ -38,7 +39,7 @@ SAMPLE_SECONDS = 0.25
 SAMPLES = 20
 # The fraction of their previous rate that slowed producers keep. They should lose at most a quarter, and the margin
 # above 0.75 allows for measurement error.
-RATE_SHARE = 0.79
+RATE_FRACTION = 0.79
 ASKED_SECONDS = 3.0
 
 
@@ -107,7 +108,9 @@ class Slowdown:
         if self._baseline is not None:
             total = sum(self._baseline)
             own = min(self._baseline[0], total - copied)
-            admission.limit_producers(max(RATE_SHARE * own, RATE_SHARE * total - copied, self._floor(total)))
+            admission.limit_producers(
+                max(RATE_FRACTION * own, RATE_FRACTION * total - copied, self._floor(total))
+            )
 
     def _is_needed(self, now: float) -> bool:
         was_saturated = self._admission.saturated_seconds >= now - self._samples[0].at
@@ -115,7 +118,7 @@ class Slowdown:
 
     def _floor(self, written_rate: float) -> float:
         disk_rate = max(written_rate, min(each.disk_rate for each in self._requests.values()))
-        return RATE_SHARE * PRODUCERS_SHARE_MIN * disk_rate
+        return RATE_FRACTION * PRODUCERS_FRACTION_MIN * disk_rate
 
     def _end(self) -> None:
         self._samples = []

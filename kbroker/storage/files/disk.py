@@ -32,7 +32,7 @@ T = TypeVar("T")
 # sockets. Exceeding this limit only costs about 5 microseconds to reopen a file. Files in use are never closed.
 OPEN_FILES_MAX = 4096
 # Data files get at most the process's descriptor limit (often 1,024) divided by this, because sockets need the rest.
-OPEN_FILES_SHARE = 4
+OPEN_FILES_DIVISOR = 4
 
 # The most memory maps to keep. Linux allows 65,530 per process (vm.max_map_count). A dropped map costs a new mmap call
 # and its page faults when it is needed again.
@@ -478,7 +478,7 @@ class RealHeldFolder:
 
 def open_files_of(descriptors: int) -> int:
     """Return the number of data files to keep open in a process that may have `descriptors` descriptors."""
-    return max(1, min(OPEN_FILES_MAX, descriptors // OPEN_FILES_SHARE))
+    return max(1, min(OPEN_FILES_MAX, descriptors // OPEN_FILES_DIVISOR))
 
 
 class RealDisk:

@@ -12,7 +12,7 @@ the ticket is granted. The broker's own records, such as offset commits, never w
 Order of the grants
 -------------------
 - Leaders' records have priority, because the leader has already appended them and their commit waits for this broker.
-  Producers still get `PRODUCERS_SHARE_MIN` of the bytes.
+  Producers still get `PRODUCERS_FRACTION_MIN` of the bytes.
 - Senders of the same kind get equal numbers of bytes (`FairQueue`).
 
 Capacity becomes free in bursts, when a flush ends, and a connection's next request is read only after the previous one.
@@ -51,7 +51,7 @@ LIMIT_BYTES_MIN = 2 << 20
 LIMIT_BYTES_MAX: Final = 64 << 20
 # The disk's speed is averaged over about this many seconds, counting only the time in which there was a backlog.
 MEASURED_SECONDS: Final = 1.0
-PRODUCERS_SHARE_MIN: Final = 0.2
+PRODUCERS_FRACTION_MIN: Final = 0.2
 # A disk counts as saturated for this long after a producer or a replica fetcher last had to wait for it.
 SATURATED_SECONDS: Final = 2.0
 # The length of an accounting period for fair sharing. A producer's unused share of the disk's throughput expires after
@@ -59,8 +59,8 @@ SATURATED_SECONDS: Final = 2.0
 PERIOD_SECONDS: Final = 1.0
 # The bounds of the reserve, as fractions of the backlog limit. The reserve is the capacity that producers below their
 # fair share can use without waiting. The remaining capacity lets the other producers keep the disk busy.
-RESERVE_SHARE_MIN: Final = 1 / 16
-RESERVE_SHARE_MAX: Final = 7 / 8
+RESERVE_FRACTION_MIN: Final = 1 / 16
+RESERVE_FRACTION_MAX: Final = 7 / 8
 
 
 class Admission(Settler):
@@ -114,7 +114,7 @@ class Admission(Settler):
         self.producers = FairQueue()  # the waiting producers, identified by their connections
         self.leaders = FairQueue()  # the leaders whose fetched records are waiting, identified by broker id
 
-        # The bytes that producers are owed under PRODUCERS_SHARE_MIN while they compete with replication. If it is
+        # The bytes that producers are owed under PRODUCERS_FRACTION_MIN while they compete with replication. If it is
         # negative, producers have had more than that share, and records fetched from leaders go first.
         self._owed_to_producers = 0.0
         self._settle_asked = False
@@ -124,7 +124,7 @@ class Admission(Settler):
         self._saturated_since = 0.0
         # When the current accounting period for fair sharing ends. Periods are used only while `is_contended` is true.
         self._period_ends = 0.0
-        # The bytes that the next `settle` credits to the producers' fair shares. They are PRODUCERS_SHARE_MIN of the
+        # The bytes that the next `settle` credits to the producers' fair shares. They are PRODUCERS_FRACTION_MIN of the
         # bytes that were flushed while replication or the rate limit held producers back.
         self._unshared_bytes = 0.0
         self._reserve_bytes = self._reserve_bytes_max = 0
@@ -200,7 +200,7 @@ class Admission(Settler):
         self._measured_bytes = kept * self._measured_bytes + self._synced_bytes
         self._busy_seconds = kept * self._busy_seconds + seconds
         if self._is_limited() or self.leaders.has_waiting():
-            self._unshared_bytes += PRODUCERS_SHARE_MIN * self._synced_bytes
+            self._unshared_bytes += PRODUCERS_FRACTION_MIN * self._synced_bytes
         self._synced_bytes = 0
         wanted = self.bytes_per_second * BACKLOG_SECONDS
         least = LIMIT_BYTES_MIN if self.is_saturated else 2 * LIMIT_BYTES_MIN
@@ -224,11 +224,11 @@ class Admission(Settler):
             self.leaders.forget_senders()
         elif now >= self._period_ends or not wanted:
             self._period_ends = now + PERIOD_SECONDS
-            wanted = max(self._reserve_used_bytes, int(RESERVE_SHARE_MIN * self.limit_bytes))
+            wanted = max(self._reserve_used_bytes, int(RESERVE_FRACTION_MIN * self.limit_bytes))
             self._reserve_used_bytes = 0
             self.producers.end_period()
             self.leaders.end_period()
-        self._reserve_bytes_max = min(wanted, int(RESERVE_SHARE_MAX * self.limit_bytes))
+        self._reserve_bytes_max = min(wanted, int(RESERVE_FRACTION_MAX * self.limit_bytes))
         self._reserve_bytes = min(self._reserve_bytes, self._reserve_bytes_max)
 
     # -- calls from senders
@@ -311,7 +311,7 @@ class Admission(Settler):
 
     def _count_produced(self, size: int) -> None:
         if self.leaders.has_waiting():
-            self._owed_to_producers -= (1 - PRODUCERS_SHARE_MIN) * size
+            self._owed_to_producers -= (1 - PRODUCERS_FRACTION_MIN) * size
         if self._producer_limit is not None:
             self._producer_limit.charge(size, self._monotonic())
 
@@ -372,7 +372,7 @@ class Admission(Settler):
             return None
         ticket = self.leaders.pop()
         if self._owed_to_producers < 0:
-            self._owed_to_producers += PRODUCERS_SHARE_MIN * ticket.size
+            self._owed_to_producers += PRODUCERS_FRACTION_MIN * ticket.size
         return ticket
 
     def _grant(self, ticket: Ticket) -> None:

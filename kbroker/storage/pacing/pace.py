@@ -30,7 +30,7 @@ WINDOW_SECONDS: Final = 0.25
 BULK_STEP_BYTES: Final = 1 << 20
 BULK_PAUSE_SECONDS_MAX: Final = 0.05
 # Bulk work, such as compaction, runs at full speed while less than this fraction of the disk is free.
-FREE_SHARE_MIN: Final = 0.1
+FREE_FRACTION_MIN: Final = 0.1
 
 
 class Pace:

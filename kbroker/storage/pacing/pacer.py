@@ -30,9 +30,9 @@ class Pacer:
     Each job writes in small portions (steps), and pauses after each. Only one job runs a step at a time.
     """
 
-    def __init__(self, clock: Clock, admission: Admission, free_share: Callable[[], float]) -> None:
+    def __init__(self, clock: Clock, admission: Admission, free_fraction: Callable[[], float]) -> None:
         self._admission = admission
-        self._free_share = free_share  # returns the fraction of the disk that is free
+        self._free_fraction = free_fraction  # returns the fraction of the disk that is free
         self._bulk_due = 0.0
         self._clock = clock
         self._pace = pace.Pace()
@@ -93,7 +93,7 @@ class Pacer:
         return (
             self._pace.is_busy(self._clock.monotonic())
             and not self._is_stopped
-            and self._free_share() >= pace.FREE_SHARE_MIN
+            and self._free_fraction() >= pace.FREE_FRACTION_MIN
         )
 
     def bulk_step(self, work: Wait) -> Steps[bool]:

@@ -266,7 +266,7 @@ def _scaled_down(seed: int, random: Random) -> Iterator[None]:
         # producers are slowed for a follower, and it gives up, within one fault
         patch.multiple(slowdown, SAMPLE_SECONDS=0.1, SAMPLES=3, ASKED_SECONDS=0.3),
         patch.multiple(lag_trend, SAMPLE_SECONDS=0.1, REST_SECONDS=2.0),
-        patch.object(slowdown, "PRODUCERS_SHARE_MIN", 1e-9),  # these few records are below the real floor
+        patch.object(slowdown, "PRODUCERS_FRACTION_MIN", 1e-9),  # these few records are below the real floor
         tiny_pages(1 + seed % 3, recent=seed // 8 % 2) if seed // 4 % 2 else nullcontext(),
     ):
         yield
