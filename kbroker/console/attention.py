@@ -20,7 +20,13 @@ from kbroker.client.admin.groups import list_groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.client.progress import group_status
-from kbroker.client.progress.group_status import EXPLAINED_MAX, GroupStanding, Status, standings_of, urgency
+from kbroker.client.progress.group_status import (
+    EXPLAINED_MAX,
+    GroupStatus,
+    Status,
+    group_statuses_of,
+    urgency,
+)
 from kbroker.client.progress.group_watch import GroupWatch
 from kbroker.client.progress.lag import Progress, lags_of
 from kbroker.client.progress.unread import Budget
@@ -38,12 +44,12 @@ WATCHES_MAX, WATCH_SECONDS = 200, 600.0
 class Named(NamedTuple):
     """The first few groups of a category, and the number of all its groups."""
 
-    # Each group's id and standing. The standing is None if the group's coordinator did not describe the group.
-    first: Sequence[tuple[str, GroupStanding | None]] = ()
+    # Each group's id and status. The status is None if the group's coordinator did not describe the group.
+    first: Sequence[tuple[str, GroupStatus | None]] = ()
     total: int = 0
 
     @classmethod
-    def of(cls, names: Sequence[str], found: Mapping[str, GroupStanding | None]) -> Named:
+    def of(cls, names: Sequence[str], found: Mapping[str, GroupStatus | None]) -> Named:
         """Return the groups with these ids, which are in order of urgency."""
         return cls([(name, found.get(name)) for name in names[:EXPLAINED_MAX]], len(names))
 
@@ -53,7 +59,7 @@ class Summary(NamedTuple):
 
     at: float
     total: int | None = None  # the number of groups, or None if they could not be listed
-    listed: Sequence[GroupStanding] = ()  # the most urgent groups that need attention
+    listed: Sequence[GroupStatus] = ()  # the most urgent groups that need attention
     unlisted: int = 0  # the number of groups that need attention but do not fit in `listed`
     long_inactive: Named = Named()  # groups without members
     with_leftovers: Named = Named()  # running groups that are behind only in topics that they left long ago
@@ -87,28 +93,28 @@ class Attention:
 
     async def of_group(
         self, cluster: Cluster, described: Description, rows: Sequence[Progress]
-    ) -> GroupStanding:
+    ) -> GroupStatus:
         """Return one group's status, including its next unread records, and keep watching the group."""
         name = described.group_id
         watch = self._watch_of(name)
         self._keep(name, watch)
         if len(self._watches) > WATCHES_MAX:
             del self._watches[next(iter(self._watches))]
-        return (await standings_of(cluster, [(described, rows)], watches={name: watch}, keep_records=True))[
-            name
-        ]
+        return (
+            await group_statuses_of(cluster, [(described, rows)], watches={name: watch}, keep_records=True)
+        )[name]
 
     async def of_groups(
         self,
         cluster: Cluster,
         groups: Sequence[tuple[Description, Sequence[Progress]]],
         budget: Budget | None = None,
-    ) -> dict[str, GroupStanding]:
+    ) -> dict[str, GroupStatus]:
         """Return the status of each group by group id, and keep watching the groups that may be behind."""
         oldest = time.monotonic() - WATCH_SECONDS
         self._watches = {name: each for name, each in self._watches.items() if each[1] > oldest}
         watches = {described.group_id: self._watch_of(described.group_id) for described, _ in groups}
-        found = await standings_of(cluster, groups, budget=budget, watches=watches)
+        found = await group_statuses_of(cluster, groups, budget=budget, watches=watches)
         for each in sorted(found.values(), key=urgency):
             name = each.described.group_id
             has_room = name in self._watches or len(self._watches) < WATCHES_MAX
@@ -160,7 +166,7 @@ class Attention:
         )
 
 
-def _is_long_inactive(group: GroupStanding) -> bool:
+def _is_long_inactive(group: GroupStatus) -> bool:
     """Return whether a group is inactive, and its unread records are old or have already been deleted.
 
     Deleted records count because short retention keeps the oldest unread record recent, even for an abandoned group.

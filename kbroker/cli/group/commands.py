@@ -20,7 +20,7 @@ from kbroker.text.sizes import counted
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
-    from kbroker.client.progress.group_status import GroupStanding
+    from kbroker.client.progress.group_status import GroupStatus
 
 GROUPS = Table(
     "One row for each group.",
@@ -95,22 +95,20 @@ async def list_(session: Session, state: str | None, only_behind: bool, wants_ti
 
     is_asked = wants_time_lag or only_behind
     has_time_lag = is_asked or session.is_for_people
-    standings: dict[str, GroupStanding] = {}
+    statuses: dict[str, GroupStatus] = {}
     async with session.cluster() as cluster:
         found = await list_groups(cluster)
         is_complete = not cluster.silent
         chosen = [each for each in found if state is None or each.group_state.lower() == state.lower()]
         lags = await lags_of(cluster, chosen)
         if has_time_lag:
-            from kbroker.client.progress.group_status import standings_of
+            from kbroker.client.progress.group_status import group_statuses_of
 
             budget = time_lag.budget_of(is_asked=is_asked)
-            standings = await standings_of(cluster, lags.found.values(), budget=budget)
+            statuses = await group_statuses_of(cluster, lags.found.values(), budget=budget)
     name_silent_brokers(cluster)
     if only_behind:
-        chosen = [
-            each for each in chosen if each.group_id in standings and standings[each.group_id].is_marked
-        ]
+        chosen = [each for each in chosen if each.group_id in statuses and statuses[each.group_id].is_marked]
     rows = [
         {
             "group": each.group_id,
@@ -118,7 +116,7 @@ async def list_(session: Session, state: str | None, only_behind: bool, wants_ti
             "type": each.group_type or None,
             "protocol_type": each.protocol_type or None,
             **_members_and_lag(each.group_id, lags),
-            **time_lag.fields(standings.get(each.group_id), is_for_people=session.is_for_people),
+            **time_lag.fields(statuses.get(each.group_id), is_for_people=session.is_for_people),
         }
         for each in chosen
     ]
@@ -127,8 +125,8 @@ async def list_(session: Session, state: str | None, only_behind: bool, wants_ti
     if session.is_for_people:
         from kbroker.cli.group.hints import summarize_list
 
-        summarize_list(standings.values(), session.commands)
-    time_lag.explain_unchecked_groups(standings.values(), is_asked=is_asked)
+        summarize_list(statuses.values(), session.commands)
+    time_lag.explain_unchecked_groups(statuses.values(), is_asked=is_asked)
     # The groups of an unresponsive broker are missing from the table altogether, so report that as a failure.
     if not is_complete:
         raise Failure(

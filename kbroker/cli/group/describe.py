@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from kbroker.client.admin.topics_and_configs import Place
     from kbroker.client.cluster import Cluster
     from kbroker.client.progress.dead_letters import DeadLetters
-    from kbroker.client.progress.group_status import GroupStanding
+    from kbroker.client.progress.group_status import GroupStatus
     from kbroker.client.progress.group_watch import GroupWatch
     from kbroker.client.progress.unread import Budget
     from kbroker.protocol.messages.own import PartitionExpiredLocks, WaitingRetries
@@ -128,11 +128,11 @@ TASKS = Table(
 
 
 class _Observation(NamedTuple):
-    """A snapshot of a group. `standing` has the time lag and status, and is None if they were not looked up."""
+    """A snapshot of a group. `group_status` has the time lag and status, and is None if they were not looked up."""
 
     described: Description
     rows: list[Progress]
-    standing: GroupStanding | None
+    group_status: GroupStatus | None
     held: dict[Place, Hold]
     letters: DeadLetters | None
     retries: Sequence[WaitingRetries]
@@ -178,8 +178,8 @@ async def describe(session: Session, group: str, watch: bool, wants_time_lag: bo
         session.document(_as_json(seen))
     else:
         _print(session, seen)
-    if seen.standing:
-        time_lag.explain_unchecked_partitions(seen.standing, is_asked=wants_time_lag)
+    if seen.group_status:
+        time_lag.explain_unchecked_partitions(seen.group_status, is_asked=wants_time_lag)
 
 
 async def _watch(session: Session, cluster: Cluster, group: str, budget: Budget | None) -> NoReturn:
@@ -193,11 +193,11 @@ async def _watch(session: Session, cluster: Cluster, group: str, budget: Budget 
     from kbroker.client.progress.group_watch import GroupWatch, LagRate
 
     def draw() -> None:
-        assert seen.standing is not None
+        assert seen.group_status is not None
         click.clear()
         paragraph(f"{session.target} at {seen_at}. Press Ctrl-C to stop", dim=True)
-        _print(session, seen, trend=trend_in_words(seen.standing, rate))
-        time_lag.explain_unchecked_partitions(seen.standing, is_asked=budget is not None)
+        _print(session, seen, trend=trend_in_words(seen.group_status, rate))
+        time_lag.explain_unchecked_partitions(seen.group_status, is_asked=budget is not None)
 
     def warn(problem: str) -> None:
         words = f"not updated since {seen_at}, still trying. {problem}"
@@ -209,10 +209,10 @@ async def _watch(session: Session, cluster: Cluster, group: str, budget: Budget 
     watch, lag_rate = GroupWatch(), LagRate()
     seen = await _observe(cluster, group, has_time_lag=True, budget=budget, watch=watch)
     while True:
-        assert seen.standing is not None
+        assert seen.group_status is not None
         seen_at, rate = time.strftime("%H:%M:%S"), lag_rate.add(time.monotonic(), seen.rows)
         if session.json:
-            trend = {"lag_per_second": rate, "catch_up_seconds": catch_up_seconds(seen.standing, rate)}
+            trend = {"lag_per_second": rate, "catch_up_seconds": catch_up_seconds(seen.group_status, rate)}
             session.document(_as_json(seen) | trend)
         elif on_terminal():
             draw()
@@ -258,38 +258,38 @@ async def _observe(
 
     described = await describe_group(cluster, group)
     rows = await progress_of(cluster, described)
-    ends, standing = {row.place: row.end for row in rows if row.end is not None}, None
+    ends, group_status = {row.place: row.end for row in rows if row.end is not None}, None
     if has_time_lag:
-        from kbroker.client.progress.group_status import EXPLAINED_MAX, standings_of, urgency
+        from kbroker.client.progress.group_status import EXPLAINED_MAX, group_statuses_of, urgency
 
         watches = {group: watch} if watch else None
-        [standing] = (
-            await standings_of(cluster, [(described, rows)], budget=budget, watches=watches)
+        [group_status] = (
+            await group_statuses_of(cluster, [(described, rows)], budget=budget, watches=watches)
         ).values()
         # Look for open transactions only in partitions that may be blocked. A busy topic always has short
         # transactions open, and showing those would make the view flicker.
         if watch:
-            suspects = [each for each in standing.partitions if each.lag and each.status != "ok"]
+            suspects = [each for each in group_status.partitions if each.lag and each.status != "ok"]
             places = {each.place for each in sorted(suspects, key=urgency)[:EXPLAINED_MAX]}
             ends = {place: end for place, end in ends.items() if place in places}
-    held = await holds(cluster, ends, unreadable=standing.unreadable if standing else ())
+    held = await holds(cluster, ends, unreadable=group_status.unreadable if group_status else ())
     letters = await _dead_letters(cluster, group) if described.kind == SHARE else None
     retries, expired = await _retries(cluster, group) if described.kind == SHARE else ([], [])
-    return _Observation(described, rows, standing, held, letters, retries, expired)
+    return _Observation(described, rows, group_status, held, letters, retries, expired)
 
 
 def _table_of(seen: _Observation) -> Table:
-    return PROGRESS if seen.standing else PROGRESS.without(*time_lag.KEYS)
+    return PROGRESS if seen.group_status else PROGRESS.without(*time_lag.KEYS)
 
 
 def _cells(seen: _Observation, rows: Sequence[Progress], *, is_for_people: bool = False) -> list[Row]:
-    standings = {each.place: each for each in seen.standing.partitions} if seen.standing else {}
+    statuses = {each.place: each for each in seen.group_status.partitions} if seen.group_status else {}
     return [
         {
             **row._asdict(),
             "state": seen.described.group_state,
             **_hold_fields(seen.held.get(row.place)),
-            **time_lag.fields(standings.get(row.place), is_for_people=is_for_people),
+            **time_lag.fields(statuses.get(row.place), is_for_people=is_for_people),
         }
         for row in rows
     ]
@@ -321,7 +321,7 @@ def _as_json(seen: _Observation) -> dict[str, Any]:
         "dead_letters": _letters_as_json(seen.letters),
         "retries": [{name: getattr(each, name) for name in _RETRY_FIELDS} for each in seen.retries],
         "expired_locks": [{name: getattr(each, name) for name in _EXPIRED_FIELDS} for each in seen.expired],
-        **(time_lag.fields(seen.standing, is_for_people=False) if seen.standing else {}),
+        **(time_lag.fields(seen.group_status, is_for_people=False) if seen.group_status else {}),
     }
 
 
@@ -351,18 +351,18 @@ def _print(session: Session, seen: _Observation, *, trend: str | None = None) ->
         *_waiting_in_words(seen.letters),
     ):
         click.echo(printable(words), err=not on_terminal())  # keep this text out of a piped table
-    if seen.standing and on_terminal():
+    if seen.group_status and on_terminal():
         from kbroker.cli.group.hints import explain_group
 
-        explain_group(seen.standing, session.commands, is_watched=trend is not None)
+        explain_group(seen.group_status, session.commands, is_watched=trend is not None)
 
 
 def _print_tables(seen: _Observation, rows: list[Progress], *, is_watched: bool) -> None:
     """Print the partitions, members and tasks on a terminal. With --watch, omit whatever does not fit on the screen."""
     members, spare_lines = seen.described.members, math.inf
     shown = rows
-    if is_watched and seen.standing:
-        shown, spare_lines = _most_urgent(seen.standing, rows)
+    if is_watched and seen.group_status:
+        shown, spare_lines = _most_urgent(seen.group_status, rows)
     table, cells = _table_of(seen), _cells(seen, shown, is_for_people=True)
     # An empty "committed" column shows that the group has never committed, so it must not be dropped to save space.
     is_split = bool(members) and not fits(table, cells, keeping="committed")
@@ -385,15 +385,15 @@ def _print_tables(seen: _Observation, rows: list[Progress], *, is_watched: bool)
         _print_tasks(seen.described)
 
 
-def _most_urgent(standing: GroupStanding, rows: list[Progress]) -> tuple[list[Progress], int]:
+def _most_urgent(group_status: GroupStatus, rows: list[Progress]) -> tuple[list[Progress], int]:
     """Return the most urgent rows that fit on the screen, in their usual order, and the number of unused lines."""
     from kbroker.client.progress.group_status import EXPLAINED_MAX, urgency
 
-    marks = min(len(standing.marked), EXPLAINED_MAX)
+    marks = min(len(group_status.marked), EXPLAINED_MAX)
     room = max(shutil.get_terminal_size().lines - SPARE_LINES - LINES_PER_MARK * marks, marks, 1)
     if len(rows) <= room:
         return rows, room - len(rows)
-    kept = {each.place for each in sorted(standing.partitions, key=urgency)[:room]}
+    kept = {each.place for each in sorted(group_status.partitions, key=urgency)[:room]}
     return [row for row in rows if row.place in kept], 0
 
 

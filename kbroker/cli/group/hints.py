@@ -12,8 +12,8 @@ from kbroker.client.commands import ClusterCommands
 from kbroker.client.progress.group_status import (
     EXPLAINED_MAX,
     OVERLOOKED_ADVICE,
-    GroupStanding,
-    Standing,
+    GroupStatus,
+    PartitionStatus,
     Status,
     urgency,
 )
@@ -26,7 +26,7 @@ STILL_SECONDS_MIN = 10
 INACTIVE_NAMES_MAX = 3
 
 
-def summarize_list(groups: Iterable[GroupStanding], commands: ClusterCommands) -> None:
+def summarize_list(groups: Iterable[GroupStatus], commands: ClusterCommands) -> None:
     """Print a summary of the groups that are behind. Call this after the table, so that the summary stays in view."""
     marked = sorted((each for each in groups if each.is_marked), key=urgency)
     running = [each for each in marked if each.status is not Status.INACTIVE]
@@ -47,7 +47,7 @@ def summarize_list(groups: Iterable[GroupStanding], commands: ClusterCommands) -
     _propose("to see where a group is behind, run", [commands.line("group describe", first)])
 
 
-def explain_group(group: GroupStanding, commands: ClusterCommands, *, is_watched: bool) -> None:
+def explain_group(group: GroupStatus, commands: ClusterCommands, *, is_watched: bool) -> None:
     """Report committed offsets that are not advancing, and suggest commands that show the records around them."""
     overlooked = [f"{topic}-{partition}" for topic, partition in group.overlooked]
     if not (group.marked or overlooked):
@@ -90,7 +90,7 @@ def explain_group(group: GroupStanding, commands: ClusterCommands, *, is_watched
         _propose("to see whether the group is stuck or only slow, run", [watch])
 
 
-def catch_up_seconds(group: GroupStanding, rate: float | None) -> int | None:
+def catch_up_seconds(group: GroupStatus, rate: float | None) -> int | None:
     """Return the seconds until the lag reaches zero, or None if the group is not known to be catching up.
 
     `rate` is the change in lag per second, so it is negative while the group catches up.
@@ -102,7 +102,7 @@ def catch_up_seconds(group: GroupStanding, rate: float | None) -> int | None:
     return max(round(group.lag / -rate), 1)
 
 
-def trend_in_words(group: GroupStanding, rate: float | None) -> str:
+def trend_in_words(group: GroupStatus, rate: float | None) -> str:
     """Return a sentence that says how fast the lag is changing and when the group will catch up."""
     if group.is_caught_up:
         return "the group has caught up"
@@ -124,7 +124,7 @@ def trend_in_words(group: GroupStanding, rate: float | None) -> str:
     return f"{words}, so the group is not catching up" if group.is_marked else words
 
 
-def _consume_command(each: Standing, commands: ClusterCommands) -> str:
+def _consume_command(each: PartitionStatus, commands: ClusterCommands) -> str:
     around = each.surroundings
     options = ["-p", str(each.place[1]), "--from", str(around.start), "--until", str(around.stop)]
     options += ["-f", r"%o %s\n", "--isolation", "read_uncommitted"]
@@ -141,5 +141,5 @@ def _are(count: int, noun: str) -> str:
     return f"{counted(count, noun)} {'is' if count == 1 else 'are'}"
 
 
-def _with_age(group: GroupStanding) -> str:
+def _with_age(group: GroupStatus) -> str:
     return group.described.group_id + ("" if group.age_ms is None else f" ({age_text(group.age_ms)})")

@@ -17,7 +17,7 @@ from kbroker.cli.terminal.output import Column, Format, Row, paragraph
 from kbroker.text.sizes import counted, duration_text
 
 if TYPE_CHECKING:
-    from kbroker.client.progress.group_status import Doubt, GroupStanding, Standing
+    from kbroker.client.progress.group_status import Doubt, GroupStatus, PartitionStatus
     from kbroker.client.progress.unread import Budget
 
 # The limits of the lookup that --time-lag asks for.
@@ -60,15 +60,15 @@ def columns(subject: str) -> tuple[Column, Column]:
     )
 
 
-def fields(standing: Standing | GroupStanding | None, *, is_for_people: bool) -> Row:
+def fields(each: PartitionStatus | GroupStatus | None, *, is_for_people: bool) -> Row:
     """Return the time lag and status cells of a row.
 
     With `is_for_people`, a time lag that is only known to be under a minute is shown as "< 1 min".
     """
-    if standing is None:
+    if each is None:
         return dict.fromkeys(KEYS)
-    is_bounded = is_for_people and standing.age_ms is None and standing.is_recent
-    return {"time_lag_ms": "< 1 min" if is_bounded else standing.age_ms, "status": standing.status}
+    is_bounded = is_for_people and each.age_ms is None and each.is_recent
+    return {"time_lag_ms": "< 1 min" if is_bounded else each.age_ms, "status": each.status}
 
 
 def color_of(row: Row) -> str | None:
@@ -85,17 +85,17 @@ def budget_of(*, is_asked: bool) -> Budget | None:
     )
 
 
-def explain_unchecked_partitions(group: GroupStanding, *, is_asked: bool) -> None:
+def explain_unchecked_partitions(group: GroupStatus, *, is_asked: bool) -> None:
     """Say on stderr how many of a group's partitions could not be checked, and why."""
     for doubt, places in group.doubts.items():
         _explain(counted(len(places), "partition"), doubt, [group], is_asked=is_asked)
 
 
-def explain_unchecked_groups(groups: Iterable[GroupStanding], *, is_asked: bool) -> None:
+def explain_unchecked_groups(groups: Iterable[GroupStatus], *, is_asked: bool) -> None:
     """Say on stderr which groups could not be checked, and why. Groups with members are named first."""
     from kbroker.client.progress.group_status import EXPLAINED_MAX
 
-    by_doubt: dict[Doubt, list[GroupStanding]] = defaultdict(list)
+    by_doubt: dict[Doubt, list[GroupStatus]] = defaultdict(list)
     for group in sorted(groups, key=lambda each: (not each.described.members, each.described.group_id)):
         if group.is_unchecked:
             by_doubt[next(iter(group.doubts))].append(group)
@@ -109,7 +109,7 @@ def first_names(names: Sequence[str], count: int) -> str:
     return ", ".join(names[:count]) + (f" and {len(names) - count:,} more" if len(names) > count else "")
 
 
-def _explain(subject: str, doubt: Doubt, groups: Sequence[GroupStanding], *, is_asked: bool) -> None:
+def _explain(subject: str, doubt: Doubt, groups: Sequence[GroupStatus], *, is_asked: bool) -> None:
     from kbroker.client.progress.group_status import Doubt
 
     words = str(doubt)

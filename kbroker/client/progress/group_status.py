@@ -77,7 +77,7 @@ _RANKS = {status: rank for rank, status in enumerate([*Status, None])}
 _MARKED = (Status.STUCK, Status.BEHIND, Status.INACTIVE)
 
 
-class Standing(NamedTuple):
+class PartitionStatus(NamedTuple):
     """A group's lag, time lag and status in one partition."""
 
     progress: Progress
@@ -127,11 +127,11 @@ class Standing(NamedTuple):
         return self.status is None and (self.progress.committed is not None or self.is_uncommitted)
 
 
-class GroupStanding(NamedTuple):
+class GroupStatus(NamedTuple):
     """A group's lag, time lag and status across all its partitions."""
 
     described: Description
-    partitions: list[Standing]
+    partitions: list[PartitionStatus]
     lag: int | None
     unknown: int  # the number of partitions whose lag is unknown and missing from `lag`
     # The largest known time lag. If some partition's time lag is unknown, this is None unless it reaches BEHIND_SECONDS.
@@ -183,7 +183,7 @@ class GroupStanding(NamedTuple):
         ]
 
     @property
-    def marked(self) -> list[Standing]:
+    def marked(self) -> list[PartitionStatus]:
         """The partitions in which the group is stuck, behind or inactive, the most urgent first."""
         return sorted((each for each in self.partitions if each.is_marked), key=urgency)
 
@@ -193,12 +193,12 @@ class GroupStanding(NamedTuple):
         return sorted({each.place[0] for each in self.partitions})
 
 
-def urgency(each: Standing | GroupStanding) -> tuple[int, int, int]:
+def urgency(each: PartitionStatus | GroupStatus) -> tuple[int, int, int]:
     """Return a key that sorts by status, and then puts the oldest unread record first."""
     return _RANKS[each.status], -(each.age_ms or 0), -(each.lag or 0)
 
 
-def _doubt_of(each: Standing, unreadable: frozenset[str]) -> Doubt:
+def _doubt_of(each: PartitionStatus, unreadable: frozenset[str]) -> Doubt:
     if each.progress.is_hidden:
         return Doubt.HIDDEN
     if each.is_uncommitted and each.progress.end is not None:
@@ -210,7 +210,7 @@ def _doubt_of(each: Standing, unreadable: frozenset[str]) -> Doubt:
     return Doubt.DENIED if each.place[0] in unreadable else Doubt.NOT_READ
 
 
-def status_of(each: Standing, *, is_assigned: bool) -> Status | None:
+def status_of(each: PartitionStatus, *, is_assigned: bool) -> Status | None:
     """Return the status of a group in one partition. `is_assigned` is False if no member reads the partition."""
     behind = Status.BEHIND if is_assigned or each.is_overlooked else Status.INACTIVE
     if each.lag == 0:
@@ -231,7 +231,7 @@ def status_of(each: Standing, *, is_assigned: bool) -> Status | None:
     return Status.OK if each.is_recent else None
 
 
-async def standings_of(
+async def group_statuses_of(
     cluster: Cluster,
     groups: Iterable[tuple[Description, Sequence[Progress]]],
     *,
@@ -239,7 +239,7 @@ async def standings_of(
     watches: Mapping[str, GroupWatch] | None = None,
     keep_records: bool = False,
     clock: Callable[[], float] = time.monotonic,
-) -> dict[str, GroupStanding]:
+) -> dict[str, GroupStatus]:
     """Look up each group's oldest unread records, and return its time lag and status by group id.
 
     `watches` has the earlier observations by group id, which are needed to detect a stuck group. This observation is added
@@ -276,7 +276,7 @@ def judge(
     watch: GroupWatch | None,
     now: float,
     now_ms: int,
-) -> GroupStanding:
+) -> GroupStatus:
     """Compute a group's time lag and status from a lookup. `now` is monotonic time, and `now_ms` is wall clock time."""
     read = [(row, lookup.unread.get((row.place, row.committed or 0)) if row.lag else None) for row in rows]
     histories = watch.add(now, described, read) if watch else [History()] * len(rows)
@@ -291,7 +291,7 @@ def judge(
         is_assigned = has_member(row.place, assigned)
         is_overlooked = not is_assigned and row.topic in topics_read
         age_ms = _age_ms(row, unread, now_ms)
-        facts = Standing(row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked)
+        facts = PartitionStatus(row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked)
         partitions.append(facts._replace(status=status_of(facts, is_assigned=is_assigned)))
     unreadable = frozenset(row.place[0] for row in rows if row.place[0] in lookup.unreadable)
     return _in_total(described, partitions, unreadable)
@@ -307,8 +307,8 @@ def _age_ms(row: Progress, unread: Unread | None, now_ms: int) -> int | None:
 
 
 def _in_total(
-    described: Description, partitions: list[Standing], unreadable: frozenset[str]
-) -> GroupStanding:
+    described: Description, partitions: list[PartitionStatus], unreadable: frozenset[str]
+) -> GroupStatus:
     status = min((each.status for each in partitions), key=_RANKS.__getitem__, default=None)
     if status is Status.OK and any(each.is_unchecked for each in partitions):
         status = None
@@ -324,7 +324,7 @@ def _in_total(
         if each.age_ms is None and (each.progress.committed is not None or each.is_uncommitted)
     ]
     is_old = age_ms is not None and age_ms >= 1000 * BEHIND_SECONDS
-    return GroupStanding(
+    return GroupStatus(
         described,
         partitions,
         *known_lag(each.lag for each in partitions),

@@ -1,4 +1,4 @@
-"""`Enrollment`: exchanges each broker's Raft status (`Standing`) with its peers, and creates this broker's first journal.
+"""`Enrollment`: exchanges each broker's `RaftStatus` with its peers, and creates this broker's first journal.
 
 It also detects that a broker's disk was restored from an older copy. Each broker counts its startups on its own disk,
 and its peers store the latest count on theirs. The peers also know which committed entries the broker has acknowledged.
@@ -19,7 +19,7 @@ from kbroker.cluster.raft.engine import Send
 from kbroker.cluster.raft.format import FIRST_TERM, Origin, Snapshot, Start
 from kbroker.cluster.raft.journal import Journal
 from kbroker.cluster.raft.machine import first_snapshot
-from kbroker.cluster.raft.messages import Hello, Standing
+from kbroker.cluster.raft.messages import Hello, RaftStatus
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import StartError, StartOption
 from kbroker.model import NO_BROKER, new_uuid, same_cluster_id, uuid_text
@@ -67,7 +67,7 @@ class Enrollment:
         self._witnesses = frozenset(witnesses)
         self._damage = damage
         self._heard: dict[int, Hello] = {}  # the latest Hello from each connected peer
-        self._told: dict[int, Standing] = {}
+        self._told: dict[int, RaftStatus] = {}
         self._hellos_sent = 0
         self._leads = False
         # The peer that has proved that this broker's Raft journal is an old copy, or None. This is set only if the
@@ -115,20 +115,20 @@ class Enrollment:
         return self._peers.has_searched(SEARCH_SECONDS_MAX if silent else seconds)
 
     def greet(self, *, leads: bool, acknowledged: Mapping[int, int]) -> None:
-        """Send a Hello to each connected peer that has not been sent this broker's current `Standing`."""
+        """Send a Hello to each connected peer that has not been sent this broker's current `RaftStatus`."""
         self._leads, journal = leads, self._journal
-        standing = self._standing()
-        if standing.origin is None and any(hello.standing.origin for hello in self._heard.values()):
+        status = self._status()
+        if status.origin is None and any(hello.status.origin for hello in self._heard.values()):
             # Tell the other peers not to found a cluster with this broker, because one peer already has a Raft log. The
             # would-be founder may have no connection to that peer, and so may not know of the log.
-            standing = replace(standing, may_form=False)
+            status = replace(status, may_form=False)
         for peer in sorted(self._peers.connected):
-            if self._told.get(peer) != standing:
-                self._told[peer] = standing
+            if self._told.get(peer) != status:
+                self._told[peer] = status
                 self._hellos_sent += 1
                 hello = Hello(
                     self._hellos_sent,
-                    standing,
+                    status,
                     journal.start_of(peer),
                     acknowledged.get(peer, 0),
                     journal.ballot.term,
@@ -154,14 +154,14 @@ class Enrollment:
         journal = self._journal
         if not self._is_lone_voter or journal.origin is None or journal.ballot.learning:
             return False
-        return hello.standing.origin == journal.origin and (
+        return hello.status.origin == journal.origin and (
             self._knew_later_state(hello)
             or hello.commit_index > journal.last_index
             or (
                 hello.commit_index > 0
                 and journal.term_at(hello.commit_index) not in (None, hello.commit_term)
             )
-            or (hello.standing.leads and hello.term >= journal.ballot.term)
+            or (hello.status.leads and hello.term >= journal.ballot.term)
         )
 
     def forget(self, peer: int) -> None:
@@ -172,7 +172,7 @@ class Enrollment:
     def members(self) -> list[int]:
         """Return the connected peers that have a journal of the same log."""
         origin = self._journal.origin
-        return [peer for peer, hello in self._heard.items() if origin and hello.standing.origin == origin]
+        return [peer for peer, hello in self._heard.items() if origin and hello.status.origin == origin]
 
     def compare_starts(self) -> int | None:
         """Record the peers' latest startups, and detect whether this broker's disk was restored from an old copy.
@@ -184,7 +184,7 @@ class Enrollment:
         witness = None
         for peer in self.members():
             hello = self._heard[peer]
-            self._journal.note_start(peer, hello.standing.start)
+            self._journal.note_start(peer, hello.status.start)
             if self._knew_later_state(hello):
                 witness = peer
             if self._knew_later_start(hello):
@@ -200,12 +200,12 @@ class Enrollment:
 
     def note_conflict(self, conflict: Conflict, now: float) -> None:
         """Record that a leader's log conflicts with this broker's log, and check whether the split is permanent."""
-        learners = (id for id, each in self._standings().items() if each.learning)
+        learners = (id for id, each in self._statuses().items() if each.learning)
         self._has_diverged |= self.divergence.note(conflict, learners, self._peers.voters, now)
 
     def refusal(self) -> StartError | None:
         """Return the error that prevents this broker from being part of the cluster, or None."""
-        node_id, voters, standings = self._peers.node_id, self._peers.voters, self._standings()
+        node_id, voters, statuses = self._peers.node_id, self._peers.voters, self._statuses()
         if self._outdated_by is not None:
             return StartError(
                 f"{self._folder} is an old copy from when this broker was the only voter, and broker "
@@ -224,7 +224,7 @@ class Enrollment:
                 "diverged. If so, start this broker on an empty data directory. If no client has, remove that "
                 "folder so that this broker joins the others"
             )
-        no_log = not self._may_form and forming.has_no_log(node_id, voters, standings)
+        no_log = not self._may_form and forming.has_no_log(node_id, voters, statuses)
         if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):
             return self._damage or StartError(
                 f"the data directory contains partitions, but neither {self._folder} nor another broker has "
@@ -232,24 +232,24 @@ class Enrollment:
                 "restore that folder. If neither is possible, start this broker once as a standalone broker "
                 "so that it adopts the partitions"
             )
-        why = forming.refusal(node_id, voters, standings, self._folder)
+        why = forming.refusal(node_id, voters, statuses, self._folder)
         return None if why is None else StartError(why)
 
     def source(self) -> forming.Source | None:
         """Return the broker that provides this broker's first snapshot, or None if this broker must still wait."""
-        source = forming.source(self._peers.node_id, self._peers.voters, self._standings())
+        source = forming.source(self._peers.node_id, self._peers.voters, self._statuses())
         founds = source is not None and source.broker == self._peers.node_id
         return None if founds and (self.is_listening or self._unheard_witnesses()) else source
 
     def _unheard_witnesses(self) -> frozenset[int]:
-        return self._witnesses.difference(self._standings())
+        return self._witnesses.difference(self._statuses())
 
     def found(self) -> None:
         """Create the Raft journal of a new cluster, starting from this broker's standalone state if it has one."""
         if self._alone is not None:
             state, index = self._alone.state, self._alone.status.index
         else:
-            named = filter(None, (self._standings()[founder].cluster_id for founder in self._peers.voters))
+            named = filter(None, (self._statuses()[founder].cluster_id for founder in self._peers.voters))
             state, index = ClusterState(), 1
             state.apply(FormCluster(next(named, None) or uuid_text(new_uuid(self._random))))
         origin = Origin(
@@ -267,7 +267,7 @@ class Enrollment:
         source = self.source()
         if source is None or source.broker != sender or self.refusal():
             return False
-        origin = self._heard[sender].standing.origin
+        origin = self._heard[sender].status.origin
         assert origin is not None
         self._journal.begin(origin, snapshot, learning=source.learning)
         self._count_start()
@@ -277,37 +277,37 @@ class Enrollment:
 
     def waiting_for(self) -> str:
         """Return a message that explains why no leader is elected yet, and why each missing voter is missing."""
-        peers, standings = self._peers, self._standings()
-        voters = forming.present_voters(peers.voters, peers.node_id, standings)
+        peers, statuses = self._peers, self._statuses()
+        voters = forming.present_voters(peers.voters, peers.node_id, statuses)
         missing = [
             f"broker {voter} is missing ({'it does not answer' if voter in peers.connected else peers.why_missing(voter)})"
             for voter in voters
-            if voter not in standings
+            if voter not in statuses
         ]
         if not voters and not peers.connected:
             missing.append(f"no broker has responded ({peers.why_missing(NO_BROKER)})")
         unheard = self._unheard_witnesses()
-        if unheard and not missing and forming.has_no_log(peers.node_id, voters, standings):
+        if unheard and not missing and forming.has_no_log(peers.node_id, voters, statuses):
             return (
                 f"a new cluster cannot be formed without {forming.brokers(unheard)}, which may have an "
                 "earlier cluster's log. Start all brokers, or lower kbroker.cluster.founding.brokers"
             )
-        return "; ".join([forming.obstacle(voters, standings), *missing])
+        return "; ".join([forming.obstacle(voters, statuses), *missing])
 
     def _count_start(self) -> None:
         node_id = self._peers.node_id
         known = [self._journal.start_of(node_id), *(self._heard[peer].your_start for peer in self.members())]
         self._journal.note_start(node_id, Start(max(start.number for start in known) + 1, self.start_id))
 
-    def _standings(self) -> dict[int, Standing]:
-        heard = {peer: hello.standing for peer, hello in self._heard.items()}
-        return heard | {self._peers.node_id: self._standing()}
+    def _statuses(self) -> dict[int, RaftStatus]:
+        heard = {peer: hello.status for peer, hello in self._heard.items()}
+        return heard | {self._peers.node_id: self._status()}
 
-    def _standing(self) -> Standing:
+    def _status(self) -> RaftStatus:
         origin, ballot = self._journal.origin, self._journal.ballot
         if origin is None:
-            return Standing(self._cluster_id, ran_alone=self._alone is not None, may_form=self._may_form)
-        return Standing(
+            return RaftStatus(self._cluster_id, ran_alone=self._alone is not None, may_form=self._may_form)
+        return RaftStatus(
             origin.cluster_id,
             origin,
             elected=ballot.term > FIRST_TERM or ballot.learning,

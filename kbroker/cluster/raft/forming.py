@@ -5,7 +5,7 @@ One founder writes the first snapshot, and the others copy it. The first electio
 snapshot, so a founder that crashes can simply repeat these steps. Any other broker without a journal can only join
 through a leader.
 
-`standings` has the Raft status of this broker and of each connected broker that has responded. Until this broker has a
+`statuses` has the Raft status of this broker and of each connected broker that has responded. Until this broker has a
 journal, `voters` are the configured founders, or empty if the broker is only configured to join.
 """
 
@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from kbroker.cluster.raft.messages import Standing
+from kbroker.cluster.raft.messages import RaftStatus
 from kbroker.cluster.voters import Voters
 from kbroker.model import cluster_id_key, same_cluster_id
 
-Standings = Mapping[int, Standing]
+RaftStatuses = Mapping[int, RaftStatus]
 
 _RECOVER = (
     "stop all brokers and recover the cluster from the most recent data directory "
@@ -34,29 +34,29 @@ class Source(NamedTuple):
     learning: bool
 
 
-def source(node_id: int, founders: Voters, standings: Standings) -> Source | None:
+def source(node_id: int, founders: Voters, statuses: RaftStatuses) -> Source | None:
     """Return the broker from which `node_id` gets its first snapshot, or None if it must still wait."""
-    for id, each in standings.items():
+    for id, each in statuses.items():
         if each.leads and each.origin:
             return Source(id, learning=True)
-    if not _all_answered(node_id, founders, standings) or any(each.elected for each in standings.values()):
+    if not _all_answered(node_id, founders, statuses) or any(each.elected for each in statuses.values()):
         return None
-    if len({cluster_id_key(named) for id in founders if (named := standings[id].cluster_id)}) > 1:
+    if len({cluster_id_key(named) for id in founders if (named := statuses[id].cluster_id)}) > 1:
         return None
-    if any(each.origin for each in standings.values()):
-        holders = [id for id in founders if _voters_of(standings[id]).ids == founders.ids]
+    if any(each.origin for each in statuses.values()):
+        holders = [id for id in founders if _voters_of(statuses[id]).ids == founders.ids]
         return Source(holders[0], learning=False) if holders else None
-    alone = [id for id in founders if standings[id].ran_alone]
-    empty = all(each.may_form and not each.ran_alone for each in standings.values())
+    alone = [id for id in founders if statuses[id].ran_alone]
+    empty = all(each.may_form and not each.ran_alone for each in statuses.values())
     if alone == [node_id] or (empty and node_id == min(founders)):
         return Source(node_id, learning=False)
     return None
 
 
-def refusal(node_id: int, voters: Voters, standings: Standings, folder: str) -> str | None:
+def refusal(node_id: int, voters: Voters, statuses: RaftStatuses, folder: str) -> str | None:
     """Return a message that says why this broker cannot be part of the cluster and how to fix that, or None."""
-    own = standings[node_id]
-    others = {id: each for id, each in standings.items() if id != node_id}
+    own = statuses[node_id]
+    others = {id: each for id, each in statuses.items() if id != node_id}
     # Do not refuse a broker that already has a Raft journal. If its log differs from a peer's log, the connection
     # between them is rejected, and `cluster.lineage` decides which of the two brokers stops.
     if own.origin:
@@ -76,18 +76,18 @@ def refusal(node_id: int, voters: Voters, standings: Standings, folder: str) -> 
     return None
 
 
-def has_no_log(node_id: int, founders: Voters, standings: Standings) -> bool:
+def has_no_log(node_id: int, founders: Voters, statuses: RaftStatuses) -> bool:
     """Return whether this broker is a founder, all founders have responded, and no broker has a metadata log."""
-    return _all_answered(node_id, founders, standings) and not any(
-        each.origin or each.ran_alone for each in standings.values()
+    return _all_answered(node_id, founders, statuses) and not any(
+        each.origin or each.ran_alone for each in statuses.values()
     )
 
 
-def _all_answered(node_id: int, founders: Voters, standings: Standings) -> bool:
-    return node_id in founders and all(id in standings for id in founders)
+def _all_answered(node_id: int, founders: Voters, statuses: RaftStatuses) -> bool:
+    return node_id in founders and all(id in statuses for id in founders)
 
 
-def _refusal_of_single(node_id: int, founders: Voters, others: Standings, folder: str) -> str | None:
+def _refusal_of_single(node_id: int, founders: Voters, others: RaftStatuses, folder: str) -> str | None:
     holds = f"{folder} contains the data of a standalone broker"
     if node_id not in founders:
         return (
@@ -110,31 +110,31 @@ def _refusal_of_single(node_id: int, founders: Voters, others: Standings, folder
     return None
 
 
-def present_voters(voters: Voters, node_id: int, standings: Standings) -> Voters:
+def present_voters(voters: Voters, node_id: int, statuses: RaftStatuses) -> Voters:
     """Return the voters in this broker's journal, or else those in a peer's journal, or else the configured `voters`."""
-    holders = (each for each in (standings[node_id], *standings.values()) if each.origin)
+    holders = (each for each in (statuses[node_id], *statuses.values()) if each.origin)
     return next(map(_voters_of, holders), voters)
 
 
-def _voters_of(standing: Standing) -> Voters:
-    return Voters(standing.voters or (standing.origin.voters if standing.origin else ()))
+def _voters_of(status: RaftStatus) -> Voters:
+    return Voters(status.voters or (status.origin.voters if status.origin else ()))
 
 
-def obstacle(voters: Voters, standings: Standings) -> str:
+def obstacle(voters: Voters, statuses: RaftStatuses) -> str:
     """Return a message that explains why the cluster has no leader yet. Pass `present_voters()` as `voters`."""
-    answered = {id: standings[id] for id in voters if id in standings}
-    holders = [id for id, each in standings.items() if each.origin]
+    answered = {id: statuses[id] for id in voters if id in statuses}
+    holders = [id for id, each in statuses.items() if each.origin]
     if not voters:
         return (
             "joining a cluster requires a running member. Check that --seed points to the inter-broker "
             "listener of a running broker"
         )
-    if not holders and (kept := [id for id, each in standings.items() if not each.may_form]):
+    if not holders and (kept := [id for id, each in statuses.items() if not each.may_form]):
         return (
             f"a new cluster cannot be formed while {brokers(kept)} can reach an earlier cluster or may have "
             f"its data. Start a broker that has that cluster's metadata log, or {_RECOVER}"
         )
-    if not any(each.elected for each in standings.values()):
+    if not any(each.elected for each in statuses.values()):
         return (
             f"all {len(voters)} voters must be running to form a new cluster, or the leader must be "
             "reachable to join an existing one"

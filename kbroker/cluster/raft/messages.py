@@ -20,7 +20,7 @@ class _Message(msgspec.Struct, frozen=True, array_like=True):
     """The encoding that all messages share."""
 
 
-class Standing(msgspec.Struct, frozen=True, array_like=True):
+class RaftStatus(msgspec.Struct, frozen=True, array_like=True):
     """A broker's state with respect to the Raft log, which peers use to decide whether to form or join a cluster."""
 
     cluster_id: str | None = None
@@ -39,10 +39,10 @@ class Standing(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Hello(_Message, frozen=True, tag=1):
-    """The first message on a connection. It is sent again whenever the sender's `Standing` changes."""
+    """The first message on a connection. It is sent again whenever the sender's `RaftStatus` changes."""
 
     number: Count  # increases with each Hello that the sender sends
-    standing: Standing
+    status: RaftStatus
     your_start: Start  # the receiver's latest startup that the sender knows of
     your_index: Count  # a committed index that the receiver is known to have acknowledged
     term: Count = 0

@@ -28,8 +28,8 @@ from kbroker.client.progress.dead_letters import (
 from kbroker.client.progress.group_status import (
     EXPLAINED_MAX,
     OVERLOOKED_ADVICE,
-    GroupStanding,
-    Standing,
+    GroupStatus,
+    PartitionStatus,
     urgency,
 )
 from kbroker.client.progress.lag import lags_of, progress_of
@@ -52,20 +52,20 @@ LETTERS_SHOWN, LETTERS_SECONDS = 10, 1.0
 
 
 class GroupRow(NamedTuple):
-    """A row in a list of groups. `standing` (status and lag) is None if it was not requested or did not arrive in time."""
+    """A row in a list of groups. `group_status` is None if it was not requested or did not arrive in time."""
 
     listed: ListedGroup
-    standing: GroupStanding | None = None
+    group_status: GroupStatus | None = None
 
     @property
     def described(self) -> Description | None:
         """The group's description, if it is known."""
-        return self.standing.described if self.standing else None
+        return self.group_status.described if self.group_status else None
 
     @property
     def topics(self) -> list[str]:
         """The group's topics, if they are known."""
-        return self.standing.topics if self.standing else []
+        return self.group_status.topics if self.group_status else []
 
     @property
     def state(self) -> str:
@@ -91,7 +91,7 @@ class Discards(NamedTuple):
     is_checked: bool = False  # whether the search for `unsent` was completed
 
 
-def _age(each: Standing | GroupStanding) -> int | None:
+def _age(each: PartitionStatus | GroupStatus) -> int | None:
     """Return the sort key for time lag: -1 without lag, else the age of the oldest unread record, or None if unknown."""
     if each.lag == 0:
         return -1 if each.is_caught_up else None
@@ -100,11 +100,11 @@ def _age(each: Standing | GroupStanding) -> int | None:
 
 LISTED_KEYS: Keys = {"name": lambda row: row.listed.group_id, "state": lambda row: row.state or None}
 ASKED_KEYS: Keys = {
-    "lag": lambda row: row.standing and row.standing.lag,
-    "time": lambda row: row.standing and _age(row.standing),
+    "lag": lambda row: row.group_status and row.group_status.lag,
+    "time": lambda row: row.group_status and _age(row.group_status),
     "members": lambda row: len(row.described.members) if row.described else None,
 }
-STANDING_KEYS: Keys = {
+PARTITION_STATUS_KEYS: Keys = {
     "partition": lambda each: each.place,
     "committed": lambda each: each.progress.committed,
     "end": lambda each: each.progress.end,
@@ -132,13 +132,13 @@ async def list_all(page: Page) -> Response:
     elif only_behind or order.column in ASKED_KEYS:
         chosen = asked = await _asked(page, chosen, ALL_LAGS_SECONDS)
     if only_behind:
-        chosen = [row for row in chosen if row.standing and row.standing.is_marked]
+        chosen = [row for row in chosen if row.group_status and row.group_status.is_marked]
     rows = page.rows(order.sorted(chosen))
     shown = rows.items if asked else await _asked(page, rows.items, LAGS_SECONDS)
     unchecked = {
-        row.listed.group_id: row.standing
+        row.listed.group_id: row.group_status
         for row in asked or shown
-        if row.standing and row.standing.is_unchecked
+        if row.group_status and row.group_status.is_unchecked
     }
     return page.render(
         "groups.html",
@@ -183,7 +183,7 @@ def _count_unknown(asked: Sequence[GroupRow]) -> int:
 
 async def show(page: Page) -> Response:
     """Show a group, and record its current lag for the chart."""
-    order, described = Order.of(page, STANDING_KEYS), await group_of(page)
+    order, described = Order.of(page, PARTITION_STATUS_KEYS), await group_of(page)
     progress = await progress_of(page.cluster, described)
     total = await page.observed.attention.of_group(page.cluster, described, progress)
     trend = page.observed.lag_trend_of(page.name)
@@ -191,7 +191,7 @@ async def show(page: Page) -> Response:
 
     leftovers = total.leftover_topics
 
-    def is_explained(each: Standing) -> bool:
+    def is_explained(each: PartitionStatus) -> bool:
         if each.is_overlooked or each.place[0] in leftovers:
             return False
         has_lost_records = bool(each.unread and each.unread.deleted)

@@ -17,7 +17,7 @@ import pytest
 
 from kbroker.cli.group.hints import catch_up_seconds, trend_in_words
 from kbroker.client.admin.group_kinds import Description, Member
-from kbroker.client.progress.group_status import GroupStanding, Status, judge
+from kbroker.client.progress.group_status import GroupStatus, Status, judge
 from kbroker.client.progress.lag import Progress
 from kbroker.testing import Broker, FaultyBroker
 from tests.cli.conftest import LIMIT_S, ending
@@ -323,7 +323,7 @@ def test_a_watch_in_a_pipe_repeats_its_document(process):
     ],
 )
 def test_a_watch_estimates_the_time_to_catch_up_only_for_a_falling_lag(status, rate, expected):
-    group = GroupStanding(None, [], 6000, 0, None, False, Status(status), frozenset())
+    group = GroupStatus(None, [], 6000, 0, None, False, Status(status), frozenset())
 
     assert expected == trend_in_words(group, rate)
 

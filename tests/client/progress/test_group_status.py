@@ -11,7 +11,7 @@ from confluent_kafka import Producer
 from kbroker.client.admin.groups import describe_group, list_groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
-from kbroker.client.progress.group_status import standings_of
+from kbroker.client.progress.group_status import group_statuses_of
 from kbroker.client.progress.group_watch import GroupWatch, LagRate
 from kbroker.client.progress.lag import Progress, lags_of, progress_of
 from kbroker.client.progress.unread import Budget
@@ -64,7 +64,7 @@ async def look(broker, name):
         async def look(at, budget=PATIENT):
             described = await describe_group(cluster, name)
             groups = [(described, await progress_of(cluster, described))]
-            found = await standings_of(
+            found = await group_statuses_of(
                 cluster, groups, budget=budget, watches={name: watch}, clock=lambda: at
             )
             return found[name]
@@ -263,7 +263,7 @@ async def test_few_reads_find_the_blocked_group_among_200_that_lag_more():
         async with cluster_of(broker) as cluster:
             lags = await lags_of(cluster, await list_groups(cluster))
 
-            found = await standings_of(cluster, lags.found.values(), budget=Budget(LIMIT_S, 3))
+            found = await group_statuses_of(cluster, lags.found.values(), budget=Budget(LIMIT_S, 3))
 
         assert 3 == len(broker.requests("Fetch"))
     assert ["zebra"] == [name for name, each in found.items() if each.status == "behind"]
@@ -297,7 +297,7 @@ async def test_a_read_that_waits_leaves_time_for_the_next_one():
         async with cluster_of(broker) as cluster:
             lags = await lags_of(cluster, await list_groups(cluster))
 
-            [found] = (await standings_of(cluster, lags.found.values(), budget=Budget(4, 10))).values()
+            [found] = (await group_statuses_of(cluster, lags.found.values(), budget=Budget(4, 10))).values()
 
     assert [("fast", 0)] == [each.place for each in found.marked]
 
@@ -310,7 +310,7 @@ async def test_a_read_that_never_returns_leaves_the_status_unknown_and_holds_up_
         async with cluster_of(broker) as cluster:
             lags = await lags_of(cluster, await list_groups(cluster))
 
-            [found] = (await standings_of(cluster, lags.found.values(), budget=Budget(0.3, 10))).values()
+            [found] = (await group_statuses_of(cluster, lags.found.values(), budget=Budget(0.3, 10))).values()
 
             assert [1] == [row.lag for row in await progress_of(cluster, found.described)]
     assert (None, None, 1, True) == (found.status, found.age_ms, found.lag, found.is_unchecked)
