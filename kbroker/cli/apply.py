@@ -252,12 +252,12 @@ async def provisioning(
     async with AsyncExitStack() as stack:
         registry = origin = None
         if files.definitions.schemas or files.definitions.prunes("schemas"):
-            registry = (registry_of if choices.dev else required_registry)(session.reach, registry_flag)
+            registry = (registry_of if choices.dev else required_registry)(session.settings, registry_flag)
         if registry is not None:
             stack.enter_context(closing(registry))
-            target = target_of(session.reach, registry_flag, registry.settings)
+            target = target_of(session.settings, registry_flag, registry.settings)
             origin = Origin(
-                target, is_named_for_cluster(session.reach, registry_flag), session.reach.overridden
+                target, is_named_for_cluster(session.settings, registry_flag), session.settings.overridden
             )
             session.also_names(target)
             click.echo(printable(f"the plan is for {session.target}"), err=True)

@@ -144,7 +144,7 @@ async def list_(
     from kbroker.client.monitoring.connected_clients import list_clients
     from kbroker.client.monitoring.quota_proposals import uses_in_words
 
-    session.reach = replace(session.reach, client_id=CLIENT_ID)
+    session.settings = replace(session.settings, client_id=CLIENT_ID)
     async with session.cluster() as cluster:
         found, gaps, topic_gaps, window_seconds = await list_clients(cluster, interval, topic)
     user = user and user.removeprefix("User:")

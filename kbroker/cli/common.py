@@ -66,15 +66,15 @@ class Failure(click.ClickException):
 class Session:
     """One run of a subcommand, with its connection settings, confirmation prompts and output format."""
 
-    def __init__(self, reach: ClientSettings, output: str, *, yes: bool = False) -> None:
-        self.reach = reach
-        self.commands = reach.commands
+    def __init__(self, settings: ClientSettings, output: str, *, yes: bool = False) -> None:
+        self.settings = settings
+        self.commands = settings.commands
         self.json = output == "json"
         self.yes = yes
         self._clusters: list[Cluster] = []
         # The description of the cluster in confirmation prompts and result notices. A subcommand that uses a schema
         # registry puts the registry here.
-        self.target = reach.target
+        self.target = settings.target
 
     def cluster(self, *, follows_restore: bool = False) -> Cluster:
         """Return a new client for the cluster, to be used with `async with`.
@@ -84,16 +84,16 @@ class Session:
         from kbroker.client.cluster import Cluster
         from kbroker.client.identity import NamedCluster, Successor
 
-        reach = self.reach
-        named = NamedCluster(reach.bootstrap, Successor.RESTORED if follows_restore else Successor.NONE)
+        settings = self.settings
+        named = NamedCluster(settings.bootstrap, Successor.RESTORED if follows_restore else Successor.NONE)
         cluster = Cluster(
-            reach.bootstrap,
-            reach.context(),
-            sasl=reach.sasl,
-            client_id=reach.client_id,
-            changes=reach.changes,
+            settings.bootstrap,
+            settings.context(),
+            sasl=settings.sasl,
+            client_id=settings.client_id,
+            changes=settings.changes,
             named=named,
-            commands=reach.commands,
+            commands=settings.commands,
         )
         self._clusters.append(cluster)
         return cluster
@@ -123,8 +123,8 @@ class Session:
 
         A command that calls this method must have `yes_option`.
         """
-        self.reach.changes.require_writable()
-        overridden = self.reach.overridden if self.target.startswith(self.reach.target) else ""
+        self.settings.changes.require_writable()
+        overridden = self.settings.overridden if self.target.startswith(self.settings.target) else ""
         target = f"{self.target} (-b overrides {overridden})" if overridden else self.target
         confirm(target, question, kind, yes=self.yes)
 
@@ -305,7 +305,7 @@ def login_of(given: dict[str, Any]) -> ClientSettings:
 
     Raises ClientError if the options are invalid.
     """
-    return reach_of(
+    return client_settings_of(
         given | {"bootstrap": "unused.invalid"}, ask=lambda _, user: ask_password(f"Password for {user}")
     )
 
@@ -478,26 +478,26 @@ def run(
     from kbroker.client.errors import ClientError
     from kbroker.errors import KafkaError
 
-    reach = None
+    settings = None
     with stdout_written():
         try:
-            reach = reach_of(
+            settings = client_settings_of(
                 connection, ask=lambda target, user: ask_password(f"{target}: password for {user}")
             )
-            for line in reach.notice.splitlines():
+            for line in settings.notice.splitlines():
                 click.echo(printable(line), err=True)
-            note_invocation(reach)
-            session = Session(reach, output, yes=yes)
+            note_invocation(settings)
+            session = Session(settings, output, yes=yes)
             with _naming_target(session, is_kafka_tool=is_kafka_tool):
                 asyncio.run(_run_until_sigterm(verb(session)))
                 session.refuse_foreign_brokers()
         except asyncio.CancelledError:
             leave(TERMINATED)
         except (KafkaError, ClientError) as error:
-            raise Failure(printable(_explained(error, connection, reach))) from None
+            raise Failure(printable(_explained(error, connection, settings))) from None
 
 
-def _explained(error: Exception, connection: dict[str, Any], reach: ClientSettings | None) -> str:
+def _explained(error: Exception, connection: dict[str, Any], settings: ClientSettings | None) -> str:
     """Return the error message with a suggested fix.
 
     If the connection failed for lack of TLS or SASL settings and a profile has them, the fix is to use that profile.
@@ -509,7 +509,7 @@ def _explained(error: Exception, connection: dict[str, Any], reach: ClientSettin
     profile, cause = _profile_of(connection), getattr(error, "cause", None)
     is_untrusted = cause is Cause.BROKER_CERTIFICATE_UNTRUSTED
     lacks_profile = "profile" in connection and not profile and (is_untrusted or cause in LACKS_SETTINGS)
-    if lacks_profile and reach is not None and (name := secured_profile_for(reach.bootstrap)):
+    if lacks_profile and settings is not None and (name := secured_profile_for(settings.bootstrap)):
         if is_untrusted:
             return (
                 f"{error}. A profile has the settings for this address. Replace the connection options, such as -b "
@@ -547,7 +547,7 @@ def _naming_target(session: Session, *, is_kafka_tool: bool) -> Iterator[None]:
     def line() -> str:
         # On a terminal, identify the cluster after any change. In a script, do so only after an admin change, and never
         # for the clones of Kafka's tools, whose output must match the originals.
-        effect = session.reach.changes.strongest
+        effect = session.settings.changes.strongest
         is_due = effect > Effect.READ if sys.stderr.isatty() else effect is Effect.ADMIN and not is_kafka_tool
         return printable(f"on {session.target}") if is_due else ""
 
@@ -593,24 +593,24 @@ async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
     await verb
 
 
-def reach_of(connection: dict[str, Any], *, ask: AskPassword | None = None) -> ClientSettings:
+def client_settings_of(connection: dict[str, Any], *, ask: AskPassword | None = None) -> ClientSettings:
     """Build the ClientSettings (addresses, client id, TLS, SASL) from a subcommand's connection options.
 
     `ask` prompts for a missing password, but only if stderr is a terminal.
     """
-    from kbroker.cli.connecting.client_settings import load_properties, reach, reach_by_profile
+    from kbroker.cli.connecting.client_settings import build_settings, load_properties, settings_of_profile
     from kbroker.cli.connecting.profiles import choose
 
     given, ask = dict(connection), ask if sys.stderr.isatty() else None
     if "profile" in given:  # `recover` and the clones of Kafka's tools do not support profiles
         if (choice := choose(given)) is not None:
-            return reach_by_profile(choice, ask_password=ask)
+            return settings_of_profile(choice, ask_password=ask)
         del given["profile"]
     file = given.pop("command_config")
     # A caller that has already read the file passes its properties, because a pipe can be read only once.
     if "properties" not in given:
         given["properties"] = load_properties(file)
-    return reach(file=file, ask_password=ask, **given)
+    return build_settings(file=file, ask_password=ask, **given)
 
 
 def leave(code: int) -> NoReturn:

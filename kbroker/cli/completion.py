@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.shell_completion import get_completion_class
 
-from kbroker.cli.common import CONNECTION_OPTIONS, reach_of, stdout_written
+from kbroker.cli.common import CONNECTION_OPTIONS, client_settings_of, stdout_written
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
@@ -86,8 +86,8 @@ def subjects_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
     """Return the subjects that start with `incomplete`, or an empty list if the registry does not respond quickly."""
     from kbroker.cli.connecting.registry_option import required_registry
 
-    async def ask(reach: ClientSettings) -> list[str]:
-        with closing(required_registry(reach, params.get("schema_registry"))) as registry:
+    async def ask(settings: ClientSettings) -> list[str]:
+        with closing(required_registry(settings, params.get("schema_registry"))) as registry:
             async with asyncio.timeout(ANSWER_SECONDS_MAX):
                 # Skip names with control characters, because the completion script reads one name per line.
                 return [name for name in await registry.subjects() if name.isprintable()]
@@ -102,18 +102,18 @@ def _names(params: Mapping[str, Any], incomplete: str, ask: Any) -> list[str]:
     connection = {name: params.get(name) for name in CONNECTION_OPTIONS}
     connection["by_variable"] = connection["bootstrap"] == os.environ.get("KBROKER_BOOTSTRAP", "")
     try:
-        names = asyncio.run(ask(reach_of(connection)))
+        names = asyncio.run(ask(client_settings_of(connection)))
     except (ClientError, KafkaError, TimeoutError, click.UsageError, KeyboardInterrupt):
         return []  # an error message would garble the command line that the user is typing
     return sorted(name for name in names if name.startswith(incomplete))
 
 
-async def _ask_cluster(reach: ClientSettings, ask: Any) -> list[str]:
+async def _ask_cluster(settings: ClientSettings, ask: Any) -> list[str]:
     from kbroker.client.cluster import Cluster
 
     async with (
         asyncio.timeout(ANSWER_SECONDS_MAX),
-        Cluster(reach.bootstrap, reach.context(), sasl=reach.sasl, retry_seconds=0) as cluster,
+        Cluster(settings.bootstrap, settings.context(), sasl=settings.sasl, retry_seconds=0) as cluster,
     ):
         names: list[str] = await ask(cluster)
         return names

@@ -15,7 +15,7 @@ from kbroker import __version__
 from kbroker.cli import GivenPath
 from kbroker.cli.advice.proposals import Invocation
 from kbroker.cli.common import Session, remote
-from kbroker.cli.connecting.registry_option import registry_option, settings_of
+from kbroker.cli.connecting.registry_option import registry_option, registry_settings_of
 from kbroker.cli.terminal.help_layout import Command
 from kbroker.console.site import DEFAULT_PORT, LOOPBACK, Site, chosen_token, listen
 
@@ -99,7 +99,7 @@ async def console(
 
     if not host.strip() or host.count(":") == 1:
         raise click.UsageError("--listen expects an address such as 0.0.0.0. Set the port with --port")
-    read_only = read_only or bool(session.reach.changes.read_only_by)
+    read_only = read_only or bool(session.settings.changes.read_only_by)
     site = Site(chosen_token(), host, url, behind_proxy, https_cert, https_key, read_only)
     if port is None and url is not None:
         # Do not fall back to a free port, because --url or its proxy expects a fixed port.
@@ -108,8 +108,10 @@ async def console(
         if registry_fd is not None:
             from kbroker.cli.dev.registry import serving_on_demand
 
-            schema_registry = await stack.enter_async_context(serving_on_demand(session.reach, registry_fd))
-        registry = settings_of(session.reach, schema_registry)
+            schema_registry = await stack.enter_async_context(
+                serving_on_demand(session.settings, registry_fd)
+            )
+        registry = registry_settings_of(session.settings, schema_registry)
         listener = stack.enter_context(
             listen(host, port) if socket_fd is None else socket.socket(fileno=socket_fd)
         )
@@ -121,4 +123,6 @@ async def console(
             time.tzset()
             session.done(f"kbroker {__version__} console at {link}", {"link": link})
 
-        await serve(site, session.reach, listener, registry=registry, advisor=_Advisor(), on_ready=on_ready)
+        await serve(
+            site, session.settings, listener, registry=registry, advisor=_Advisor(), on_ready=on_ready
+        )

@@ -87,13 +87,13 @@ async def doctor(
     found: list[Finding] = []
     trip = Trip(topic, secrets.token_hex(6), each_broker)
     routes = dict(map(_route, connect_to))
-    if routes and session.reach.profile and session.reach.sasl is not None:
+    if routes and session.settings.profile and session.settings.sasl is not None:
         raise click.UsageError(
             "--connect-to would send the profile's login to another address. Pass -b and the login options "
             "instead of the profile"
         )
     walks = [
-        examine(session.reach, trip, routes)
+        examine(session.settings, trip, routes)
         if bucket is None
         else _probe(bucket, trip.token, pages=bucket_pages)
     ]
@@ -101,12 +101,12 @@ async def doctor(
         from kbroker.cli.diagnosis import services
 
         if schema_registry is not None:
-            registry = required_registry(session.reach, schema_registry)
+            registry = required_registry(session.settings, schema_registry)
             walks.append(
                 services.check_registry(registry, f"{TOPIC_PREFIX}{trip.token}-value", session.commands)
             )
         if console is not None:
-            walks.append(services.check_console(services.console_at(console), session.reach, routes))
+            walks.append(services.check_console(services.console_at(console), session.settings, routes))
     for walk in walks:
         async for finding in walk:
             found.append(finding)

@@ -305,7 +305,7 @@ async def encoders_of(
     from kbroker.client.schemas import encoding
     from kbroker.client.schemas.catalog import Catalog
 
-    with closing(Catalog(required_registry(session.reach, url))) as catalog:
+    with closing(Catalog(required_registry(session.settings, url))) as catalog:
         return [await encoding.Encoder.open(catalog, part, name, topic) for part, name in named.items()]
 
 

@@ -128,7 +128,7 @@ def _is_read_only(file: Path) -> bool:
 
 def _checked(options: dict[str, str], file: Path) -> dict[str, str]:
     """Validate a new profile's options. Return them with any missing password added from the environment or a prompt."""
-    from kbroker.cli.connecting.client_settings import reach
+    from kbroker.cli.connecting.client_settings import build_settings
     from kbroker.cli.connecting.indirect_options import Unresolved
     from kbroker.cli.connecting.profile_text import with_login
     from kbroker.client.schemas.settings import registry_settings
@@ -139,7 +139,7 @@ def _checked(options: dict[str, str], file: Path) -> dict[str, str]:
 
     lacks_password = "sasl.username" in options and not options.keys() & {"sasl.password", "sasl.jaas.config"}
     try:
-        settings = reach(
+        settings = build_settings(
             bootstrap=None,
             properties=options,
             tls=False,

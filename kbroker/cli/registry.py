@@ -115,4 +115,4 @@ async def registry(
         def on_ready() -> None:
             session.done(f"kbroker {__version__} registry at {url}", {"url": url})
 
-        await serve(site, session.reach, listener, topic=topic, on_ready=on_ready)
+        await serve(site, session.settings, listener, topic=topic, on_ready=on_ready)

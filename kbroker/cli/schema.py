@@ -62,8 +62,8 @@ def with_registry(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
 
     @functools.wraps(verb)
     async def connected(session: Session, schema_registry: str | None, **given: Any) -> None:
-        with closing(required_registry(session.reach, schema_registry)) as registry:
-            session.target = target_of(session.reach, schema_registry, registry.settings)
+        with closing(required_registry(session.settings, schema_registry)) as registry:
+            session.target = target_of(session.settings, schema_registry, registry.settings)
             await verb(session, registry, **given)
 
     command: Callable[..., None] = registry_option("The schema registry. Defaults to localhost:8081")(

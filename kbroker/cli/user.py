@@ -56,7 +56,7 @@ password_option = click.option(
 def _new_password(session: Session, name: str, file: BinaryIO | None) -> str:
     from kbroker.client.sasl import PASSWORD_BYTES_MAX
 
-    session.reach.changes.require_writable()
+    session.settings.changes.require_writable()
     if file is not None or not sys.stdin.isatty():
         with awaiting_input():
             return _password_in((file or sys.stdin.buffer).read(PASSWORD_BYTES_MAX + 1))
@@ -123,7 +123,7 @@ async def create(
         _client_files(session, folder, name=name, password=password, mechanism=mechanism) if folder else None
     )
     async with session.cluster() as cluster:
-        has_one_address = files is not None and len(session.reach.bootstrap) == 1
+        has_one_address = files is not None and len(session.settings.bootstrap) == 1
         unlisted_brokers = len((await cluster.metadata([])).brokers) - 1 if has_one_address else 0
         is_new = not await users.describe_users(cluster, name)
         if is_new:
@@ -190,9 +190,9 @@ def _client_files(
     from kbroker.cli.setup.user_files import UserFiles
     from kbroker.config.client_files import Login
 
-    own = session.reach.sasl
+    own = session.settings.sasl
     default = own.mechanism if own and own.mechanism in MECHANISMS else MECHANISMS[-1]
-    return UserFiles(folder, session.reach, Login(mechanism or default, name, password))
+    return UserFiles(folder, session.settings, Login(mechanism or default, name, password))
 
 
 async def _write_client_files(

@@ -53,7 +53,7 @@ _OWN_LOGIN = (
 AskPassword = Callable[[str, str], str]
 
 
-def reach(
+def build_settings(
     *,
     bootstrap: str | None,
     properties: Mapping[str, str],
@@ -143,7 +143,7 @@ def reach(
     return replace(settings, sasl=_credentials(login, sasl_user, variables, ask))
 
 
-def reach_by_profile(
+def settings_of_profile(
     choice: Choice, *, ask_password: AskPassword | None = None, is_mirror_source: bool = False
 ) -> ClientSettings:
     """Return the client settings of a profile. Flags and KBROKER_BOOTSTRAP cannot override its addresses."""
@@ -152,7 +152,7 @@ def reach_by_profile(
     if not properties.get(BOOTSTRAP, properties.get(LIBRDKAFKA_BOOTSTRAP)):
         _check_names(properties, choice.file, addressed=False)
         raise ClientError(f"{choice.file} does not specify a cluster. Add {BOOTSTRAP}=HOST:PORT to the file")
-    settings = reach(
+    settings = build_settings(
         bootstrap=None,
         properties=properties,
         tls=False,

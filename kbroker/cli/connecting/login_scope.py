@@ -62,29 +62,29 @@ def login_variables(environment: Mapping[str, str], *, is_mirror_source: bool) -
 
 
 def registry_for(
-    reach: ClientSettings, flag: str | None, environment: Mapping[str, str]
+    client_settings: ClientSettings, flag: str | None, environment: Mapping[str, str]
 ) -> RegistrySettings | None:
     """Return the registry that the flag, the variable or the properties select, in that order, with its own login.
 
     Return None if no registry is configured. Raises ClientError if the sources conflict.
     """
-    variable = None if reach.is_profile_typed else environment.get(REGISTRY_VARIABLE) or None
+    variable = None if client_settings.is_profile_typed else environment.get(REGISTRY_VARIABLE) or None
     url, by = (variable, REGISTRY_VARIABLE) if flag is None else (flag, REGISTRY_FLAG)
-    if url is None and not (reach.registry_options or reach.registry_fault):
+    if url is None and not (client_settings.registry_options or client_settings.registry_fault):
         return None
     from dataclasses import replace
 
     from kbroker.client.schemas.settings import URL, registry_settings
 
-    in_file = reach.registry_options.get(URL, "")
+    in_file = client_settings.registry_options.get(URL, "")
     user_info = _registry_login_variable(in_file if url is None else url, environment)
-    if url is not None and not _is_among(url, in_file) and (in_file or reach.profile):
-        return _other_registry(reach, url, by, user_info, environment)
-    chosen = registry_settings(reach, url, by=by, user_info=user_info)
+    if url is not None and not _is_among(url, in_file) and (in_file or client_settings.profile):
+        return _other_registry(client_settings, url, by, user_info, environment)
+    chosen = registry_settings(client_settings, url, by=by, user_info=user_info)
     # The login of the flag or the variable takes precedence over a file's login, but not over a profile's.
-    if chosen is None or not in_file or (_has_login(chosen) and not reach.profile):
+    if chosen is None or not in_file or (_has_login(chosen) and not client_settings.profile):
         return chosen
-    own = registry_settings(reach, None, by=by)
+    own = registry_settings(client_settings, None, by=by)
     assert own is not None
     return replace(own, endpoints=chosen.endpoints) if _has_login(own) else chosen
 
@@ -111,7 +111,7 @@ def _registry_login_variable(url: str, environment: Mapping[str, str]) -> str:
 
 
 def _other_registry(
-    reach: ClientSettings, url: str, by: str, user_info: str, environment: Mapping[str, str]
+    client_settings: ClientSettings, url: str, by: str, user_info: str, environment: Mapping[str, str]
 ) -> RegistrySettings:
     """Return the settings for a registry that is not the file's or the profile's own, without their logins."""
     from dataclasses import replace
@@ -119,26 +119,28 @@ def _other_registry(
     from kbroker.client.errors import ClientError
     from kbroker.client.schemas.settings import PREFIX, URL, registry_settings
 
-    options = {} if reach.profile else reach.registry_options
+    options = {} if client_settings.profile else client_settings.registry_options
     tls_options = {name: value for name, value in options.items() if name.startswith(f"{PREFIX}ssl.")}
-    other = registry_settings(replace(reach, registry_options=tls_options), url, by=by, user_info=user_info)
+    other = registry_settings(
+        replace(client_settings, registry_options=tls_options), url, by=by, user_info=user_info
+    )
     assert other is not None
-    if not reach.registry_options.get(URL):
-        if other.inherits_login and reach.sasl is not None:
+    if not client_settings.registry_options.get(URL):
+        if other.inherits_login and client_settings.sasl is not None:
             raise ClientError(
-                f"the credentials of profile {reach.profile} are not sent to {other}, because that registry is "
+                f"the credentials of profile {client_settings.profile} are not sent to {other}, because that registry is "
                 f"not part of the profile. To use them, create the profile with {REGISTRY_FLAG} {other}"
             )
         return other
-    own = registry_settings(reach, None, by=by)
+    own = registry_settings(client_settings, None, by=by)
     assert own is not None
-    to_use_own = _to_use_own_registry(reach, by, environment)
-    if reach.profile:
+    to_use_own = _to_use_own_registry(client_settings, by, environment)
+    if client_settings.profile:
         raise ClientError(
-            f"the profile {reach.profile} uses the schema registry {own}, but {by} specifies {other}. To use the "
+            f"the profile {client_settings.profile} uses the schema registry {own}, but {by} specifies {other}. To use the "
             f"profile's registry, {to_use_own}. To bypass the profile, specify the brokers with -b"
             + " instead of --profile"
-            * reach.is_profile_typed
+            * client_settings.is_profile_typed
         )
     needs_file = _has_login(own) and not _has_login(other)
     to_use_other = (
@@ -157,13 +159,13 @@ def _other_registry(
     return other
 
 
-def _to_use_own_registry(reach: ClientSettings, by: str, environment: Mapping[str, str]) -> str:
+def _to_use_own_registry(client_settings: ClientSettings, by: str, environment: Mapping[str, str]) -> str:
     """Return all the steps after which the command uses the registry of its file or profile."""
     from kbroker.client.schemas.settings import URL
 
     steps = [f"remove {REGISTRY_FLAG}"] * (by == REGISTRY_FLAG)
-    variable = None if reach.is_profile_typed else environment.get(REGISTRY_VARIABLE)
-    if variable and not _is_among(variable, reach.registry_options[URL]):
+    variable = None if client_settings.is_profile_typed else environment.get(REGISTRY_VARIABLE)
+    if variable and not _is_among(variable, client_settings.registry_options[URL]):
         # Without its address, the other registry's login would be sent to this registry.
         login = f" {REGISTRY_LOGIN_VARIABLE}" * bool(environment.get(REGISTRY_LOGIN_VARIABLE))
         steps.append(f"run `unset {REGISTRY_VARIABLE}{login}`")

@@ -37,40 +37,40 @@ def is_typed() -> bool:
     return click.get_current_context().params.get("schema_registry") is not None
 
 
-def settings_of(reach: ClientSettings, flag: str | None) -> RegistrySettings | None:
+def registry_settings_of(client_settings: ClientSettings, flag: str | None) -> RegistrySettings | None:
     """Return the registry settings from the flag, the environment or the properties, in that order, or None."""
-    return registry_for(reach, flag, os.environ)
+    return registry_for(client_settings, flag, os.environ)
 
 
-def target_of(reach: ClientSettings, flag: str | None, settings: RegistrySettings) -> str:
+def target_of(client_settings: ClientSettings, flag: str | None, settings: RegistrySettings) -> str:
     """Describe a registry for confirmation prompts and results, including the source of its address."""
-    is_in_file = "schema.registry.url" in reach.registry_options
-    if reach.profile and is_in_file:
-        return f"schema registry {settings} (from profile {reach.profile})"
-    if flag is None and os.environ.get(REGISTRY_VARIABLE) and not reach.is_profile_typed:
+    is_in_file = "schema.registry.url" in client_settings.registry_options
+    if client_settings.profile and is_in_file:
+        return f"schema registry {settings} (from profile {client_settings.profile})"
+    if flag is None and os.environ.get(REGISTRY_VARIABLE) and not client_settings.is_profile_typed:
         return f"schema registry {settings} (from {REGISTRY_VARIABLE})"
     return f"schema registry {settings}"
 
 
-def is_named_for_cluster(reach: ClientSettings, flag: str | None) -> bool:
+def is_named_for_cluster(client_settings: ClientSettings, flag: str | None) -> bool:
     """Return whether the registry's URL came from --schema-registry, or from the same profile or file as the brokers."""
     if flag is not None:
         return True
-    is_in_file = "schema.registry.url" in reach.registry_options
-    return is_in_file and not reach.overridden
+    is_in_file = "schema.registry.url" in client_settings.registry_options
+    return is_in_file and not client_settings.overridden
 
 
-def registry_of(reach: ClientSettings, flag: str | None) -> Registry | None:
+def registry_of(client_settings: ClientSettings, flag: str | None) -> Registry | None:
     """Return a client for the configured schema registry, or None if none is configured."""
-    settings = settings_of(reach, flag)
+    settings = registry_settings_of(client_settings, flag)
     if settings is None:
         return None
     from kbroker.client.schemas.registry import Registry
 
-    return Registry(settings, reach.sasl)
+    return Registry(settings, client_settings.sasl)
 
 
-def required_registry(reach: ClientSettings, flag: str | None) -> Registry:
+def required_registry(client_settings: ClientSettings, flag: str | None) -> Registry:
     """Return a client for the configured schema registry.
 
     If none is configured, use localhost:8081 for a cluster on this machine, and otherwise raise ClientError.
@@ -78,9 +78,9 @@ def required_registry(reach: ClientSettings, flag: str | None) -> Registry:
     from kbroker.client.errors import Cause, ClientError
     from kbroker.client.hosts import is_loopback
 
-    registry = registry_of(reach, flag)
-    if registry is None and all(is_loopback(address.host) for address in reach.bootstrap):
-        registry = registry_of(reach, "localhost")
+    registry = registry_of(client_settings, flag)
+    if registry is None and all(is_loopback(address.host) for address in client_settings.bootstrap):
+        registry = registry_of(client_settings, "localhost")
     if registry is None:
         raise ClientError("no schema registry is configured for this cluster", Cause.REGISTRY_MISSING)
     return registry

@@ -64,20 +64,20 @@ class Trip(NamedTuple):
 
 
 async def examine(
-    reach: ClientSettings, trip: Trip, routes: Mapping[Address, Address]
+    settings: ClientSettings, trip: Trip, routes: Mapping[Address, Address]
 ) -> AsyncIterator[Finding]:
     """Run all cluster checks, and yield each finding as it is made.
 
     `routes` maps a broker's address to the address to connect to instead.
     """
-    tls = reach.context()
-    any_tls = tls or replace(reach, tls=True, ssl_options={}).context()
+    tls = settings.context()
+    any_tls = tls or replace(settings, tls=True, ssl_options={}).context()
     assert any_tls is not None
-    own = reach.own_certificate() if reach.tls else None
+    own = settings.own_certificate() if settings.tls else None
     if own is not None:
         yield _own_certificate(own, time.time())
     usable: list[Address] = []
-    for address in reach.bootstrap:
+    for address in settings.bootstrap:
         failures = 0
         source = AddressSource("bootstrap", False, routes.get(address))
         async for finding in _probe_live(address, source, tls, any_tls):
@@ -85,24 +85,24 @@ async def examine(
             yield finding
         if not failures:
             usable.append(address)
-            for finding in await _check_for_stricter_clients(address, source.via or address, reach):
+            for finding in await _check_for_stricter_clients(address, source.via or address, settings):
                 yield finding
     if not usable:
         return
     cluster = Cluster(
         usable,
         tls,
-        sasl=reach.sasl,
-        client_id=reach.client_id,
+        sasl=settings.sasl,
+        client_id=settings.client_id,
         retry_seconds=TIMEOUT_MS / 1000,
         routes=routes,
-        changes=reach.changes,
-        commands=reach.commands,
+        changes=settings.changes,
+        commands=settings.commands,
     )
     try:
         async with cluster:
-            if reach.sasl is not None:
-                yield _logged_in(reach.sasl.mechanism, encrypted=reach.tls)
+            if settings.sasl is not None:
+                yield _logged_in(settings.sasl.mechanism, encrypted=settings.tls)
             async for finding in _examine_cluster(cluster, usable, tls, any_tls, trip):
                 yield finding
     except LoginRefused as error:
@@ -123,11 +123,13 @@ def _logged_in(mechanism: str, *, encrypted: bool) -> Finding:
     )
 
 
-async def _check_for_stricter_clients(address: Address, via: Address, reach: ClientSettings) -> list[Finding]:
+async def _check_for_stricter_clients(
+    address: Address, via: Address, settings: ClientSettings
+) -> list[Finding]:
     """Return warnings if stricter clients (Python 3.13 and later, or librdkafka) would reject the broker's certificate."""
     found = []
     for look in (check_strictly, check_root):
-        context = reach.context()
+        context = settings.context()
         if context is not None:
             found.append(await asyncio.to_thread(look, address, context, via))
     return [finding for finding in found if finding is not None]

@@ -215,7 +215,7 @@ async def _ask_to_delete(session: Session, cluster: Cluster, names: Sequence[str
                 plans[name] = found
         return plans
 
-    session.reach.changes.require_writable()
+    session.settings.changes.require_writable()
     if shown := await plan():
         warn(warning for each in shown.values() for warning in each.warnings)
         session.confirm(_deletion_question(list(shown)))

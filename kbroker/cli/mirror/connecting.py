@@ -21,9 +21,9 @@ from kbroker.cli.common import Failure, Session
 from kbroker.cli.connecting.client_settings import (
     BOOTSTRAP,
     LIBRDKAFKA_BOOTSTRAP,
+    build_settings,
     load_properties,
-    reach,
-    reach_by_profile,
+    settings_of_profile,
 )
 from kbroker.cli.connecting.profiles import Choice, Profiles
 from kbroker.cli.terminal.output import printable
@@ -154,14 +154,14 @@ def _settings_of(origin: str) -> ClientSettings:
         except ValueError as error:
             raise ClientError(f"--from: {error}") from None
     elif origin in store.names():
-        settings = reach_by_profile(
+        settings = settings_of_profile(
             Choice(origin, store.file_of(origin), is_typed=True), is_mirror_source=True
         )
         return replace(settings, client_id=CLIENT_ID) if settings.client_id == CLI_CLIENT_ID else settings
     else:
         raise ClientError(f"--from {origin!r} is not a file, a HOST:PORT address or a profile name")
     properties.setdefault("client.id", CLIENT_ID)
-    return reach(
+    return build_settings(
         bootstrap=None,
         properties=properties,
         file=file,

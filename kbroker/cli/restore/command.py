@@ -139,7 +139,7 @@ async def restore(
         offsets=offsets or bool(groups),
         groups=groups,
         commands=session.commands,
-        user=session.reach.sasl.user if session.reach.sasl else "",
+        user=session.settings.sasl.user if session.settings.sasl else "",
         **options,
     )
     await run(session, bucket, wish)

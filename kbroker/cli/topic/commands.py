@@ -353,7 +353,7 @@ async def _delete_after_asking(
     from kbroker.client.errors import error_of
     from kbroker.client.preview import deletions
 
-    session.reach.changes.require_writable()
+    session.settings.changes.require_writable()
     names = list(dict.fromkeys(names))
     found = {each.name: each for each in (await cluster.metadata(names)).topics}
     errors = {name: error_of(found[name]) for name in names} | await deletions.check_topic_deletion(

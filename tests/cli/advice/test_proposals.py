@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.cli.connecting.client_settings import reach, reach_by_profile
+from kbroker.cli.connecting.client_settings import build_settings, settings_of_profile
 from kbroker.cli.connecting.profiles import Choice, Profiles, choose
 from kbroker.testing import Broker
 
@@ -19,7 +19,7 @@ def commands_of(**given):
         "properties": {},
         "environment": {"KBROKER_PROFILE": ""},
     }
-    return reach(**nothing | {"tls": False} | given).commands
+    return build_settings(**nothing | {"tls": False} | given).commands
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_a_proposal_repeats_the_connection_and_leaves_the_login_out_for_an_admin
 def test_a_proposal_repeats_a_typed_profile(tmp_path):
     (file := tmp_path / "prod.properties").write_text("bootstrap.servers=a:1\n")
 
-    commands = reach_by_profile(Choice("prod", file, is_typed=True)).commands
+    commands = settings_of_profile(Choice("prod", file, is_typed=True)).commands
 
     assert "kbroker group delete 'a b' --profile prod" == commands.line("group delete", "a b")
 
@@ -65,7 +65,9 @@ def test_a_proposal_repeats_the_profile_of_a_variable_that_overrides_the_current
     profiles.save("test", {"bootstrap.servers": "b:2"})
     profiles.set_current("prod")
 
-    by_name = reach_by_profile(choose(defaultdict(lambda: None), home | {"KBROKER_PROFILE": "test"})).commands
+    by_name = settings_of_profile(
+        choose(defaultdict(lambda: None), home | {"KBROKER_PROFILE": "test"})
+    ).commands
 
     assert "kbroker acl list --profile test" == by_name.line("acl list")
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from kbroker.cli.connecting.client_settings import load_properties, reach
+from kbroker.cli.connecting.client_settings import build_settings, load_properties
 from kbroker.client.connection import Address
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.options import meant_by
@@ -20,7 +20,7 @@ from tests.support.tls import build_server_context, handshake, pem
 
 def made(properties=None, **flags):
     flags = {"bootstrap": None, "tls": False, "ca": None, "cert": None, "key": None, **flags}
-    return reach(properties=properties or {}, **flags)
+    return build_settings(properties=properties or {}, **flags)
 
 
 @pytest.fixture

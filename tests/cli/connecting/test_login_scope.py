@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.cli.connecting.client_settings import load_properties, reach, reach_by_profile
+from kbroker.cli.connecting.client_settings import build_settings, load_properties, settings_of_profile
 from kbroker.cli.connecting.login_scope import registry_for
 from kbroker.cli.connecting.profiles import Choice, Profiles
 from kbroker.cli.connecting.registry_option import is_named_for_cluster
@@ -29,7 +29,7 @@ FILE_LOGINS = pytest.mark.parametrize(
 
 def of_file(properties, variable=None, bootstrap=None, environment=None):
     """Return the settings for a file with these properties, and for KBROKER_BOOTSTRAP=`variable`."""
-    return reach(
+    return build_settings(
         bootstrap=variable or bootstrap,
         by_variable=variable is not None,
         properties=properties,
@@ -217,7 +217,7 @@ def test_a_login_without_an_address_goes_to_the_registry_that_the_command_uses(l
 
 def test_the_login_variable_goes_only_to_the_registry_in_the_address_variable(tmp_path):
     (file := tmp_path / "prod.properties").write_text(f"bootstrap.servers=a:1\nschema.registry.url={OWN}\n")
-    profile, plain = reach_by_profile(Choice("prod", file, is_typed=True)), of_file({}, bootstrap="a:1")
+    profile, plain = settings_of_profile(Choice("prod", file, is_typed=True)), of_file({}, bootstrap="a:1")
 
     for settings, flag in ((profile, None), (plain, OWN), (with_registry({}), OWN)):
         logins = [
@@ -231,7 +231,7 @@ def test_the_login_variable_goes_only_to_the_registry_in_the_address_variable(tm
 def test_the_login_variable_takes_precedence_over_a_file_but_not_over_a_profile(tmp_path):
     properties = f"bootstrap.servers=a:1\nschema.registry.url={OWN}\nbasic.auth.user.info=file:secret\n"
     (file := tmp_path / "prod.properties").write_text(properties)
-    both = of_file(load_properties(file)), reach_by_profile(Choice("prod", file, is_typed=True))
+    both = of_file(load_properties(file)), settings_of_profile(Choice("prod", file, is_typed=True))
 
     assert ["me", "file"] == [registry_for(each, None, {LOGIN: "me:mine"}).login[0] for each in both]
 

@@ -11,9 +11,9 @@ import pytest
 from click.shell_completion import ShellComplete
 
 from kbroker.cli import main
-from kbroker.cli.connecting.client_settings import reach_by_profile
+from kbroker.cli.connecting.client_settings import settings_of_profile
 from kbroker.cli.connecting.profiles import Choice
-from kbroker.cli.connecting.registry_option import settings_of
+from kbroker.cli.connecting.registry_option import registry_settings_of
 from kbroker.client.errors import ClientError
 from kbroker.testing import Broker, SchemaRegistry
 from tests.cli.conftest import LIMIT_S
@@ -35,7 +35,7 @@ def servers(broker):
 
 
 def settings_in(folder, name):
-    return reach_by_profile(Choice(name, folder / f"{name}.properties", is_typed=False))
+    return settings_of_profile(Choice(name, folder / f"{name}.properties", is_typed=False))
 
 
 def test_a_profile_is_created_used_listed_and_deleted(cli, servers, topic):
@@ -219,11 +219,11 @@ def test_a_profiles_logins_go_to_no_other_registry(cli, folder, monkeypatch):
     cli("profile", "create", "with", *login, "--schema-registry", "http://prod:8081")
     cli("profile", "create", "without", *login)
 
-    assert settings_of(settings_in(folder, "with"), None).inherits_login
+    assert registry_settings_of(settings_in(folder, "with"), None).inherits_login
     with pytest.raises(ClientError, match="the profile with uses the schema registry http://prod:8081"):
-        settings_of(settings_in(folder, "with"), "http://other:8081")
+        registry_settings_of(settings_in(folder, "with"), "http://other:8081")
     with pytest.raises(ClientError, match="are not sent to http://other:8081"):
-        settings_of(settings_in(folder, "without"), "http://other:8081")
+        registry_settings_of(settings_in(folder, "without"), "http://other:8081")
 
 
 def test_the_doctor_routes_no_profiles_login_elsewhere(cli, nobody, monkeypatch):

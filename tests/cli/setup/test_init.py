@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kbroker.cli.connecting.client_settings import load_properties, reach
+from kbroker.cli.connecting.client_settings import build_settings, load_properties
 from kbroker.config import Settings
 
 
@@ -161,7 +161,7 @@ def test_the_verbs_trust_the_authority_that_kcats_file_names(cli):
     cli("init", "--secure")
     properties = load_properties(Path("kafka/kcat.conf"))
 
-    settings = reach(bootstrap=None, properties=properties, tls=False, ca=None, cert=None, key=None)
+    settings = build_settings(bootstrap=None, properties=properties, tls=False, ca=None, cert=None, key=None)
 
     authority = ssl.PEM_cert_to_DER_cert(Path("kafka/certs/ca.pem").read_text())
     assert [authority] == settings.context().get_ca_certs(binary_form=True)
