@@ -72,13 +72,13 @@ class Stage:
             finally:
                 process.kill()
 
-    def mirror(self, verb: str, target: str, topic: str, *more: str) -> list[str]:
+    def mirror(self, subcommand: str, target: str, topic: str, *more: str) -> list[str]:
         return [
             sys.executable,
             "-m",
             "kbroker",
             "mirror",
-            verb,
+            subcommand,
             "--from",
             self.source,
             "-b",

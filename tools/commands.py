@@ -44,8 +44,10 @@ _MARKUP = re.compile(r"(`[^`]*`)|docs/([\w-]+\.md)|(?<![\w-])(--[a-z][a-z-]*)|([
 
 def page() -> str:
     """Return the whole page."""
-    verbs = [(path, command) for path, command in commands() if path.count(" ") == 1]
-    index = [f"| [`{path}`](#{path.replace(' ', '-')}) | {_paragraphs(each)[0]} |" for path, each in verbs]
+    subcommands = [(path, command) for path, command in commands() if path.count(" ") == 1]
+    index = [
+        f"| [`{path}`](#{path.replace(' ', '-')}) | {_paragraphs(each)[0]} |" for path, each in subcommands
+    ]
     blocks = [
         HEAD.rstrip(),
         "\n".join(["| command | purpose |", "|---|---|", *index]),

@@ -38,11 +38,11 @@ def build(*, compiled: bool = True, extras: str = "") -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    verbs = parser.add_subparsers(dest="verb", required=True)
-    building = verbs.add_parser("build")
+    subcommands = parser.add_subparsers(dest="verb", required=True)
+    building = subcommands.add_parser("build")
     building.add_argument("--source", action="store_true", help="do not compile with mypyc")
     building.add_argument("--extras", default="", help="extras of the package, separated by commas")
-    verbs.add_parser("run").add_argument("command", nargs=argparse.REMAINDER)
+    subcommands.add_parser("run").add_argument("command", nargs=argparse.REMAINDER)
     arguments = parser.parse_args()
     try:
         if arguments.verb == "build":

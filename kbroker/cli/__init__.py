@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 
-class Verb(NamedTuple):
+class Subcommand(NamedTuple):
     """The location and help summary of a subcommand, which is imported only when it is used."""
 
     module: str
@@ -28,107 +28,115 @@ class Verb(NamedTuple):
 
 
 VERBS = {
-    "start": Verb("kbroker.cli.start", "start", "Start a broker and serve until SIGTERM or Ctrl-C."),
-    "dev": Verb("kbroker.cli.dev.command", "dev", "Start a cluster on this machine and serve until Ctrl-C."),
-    "topic": Verb("kbroker.cli.topic.commands", "topic", "Create, list, describe, delete and alter topics."),
-    "produce": Verb(
+    "start": Subcommand("kbroker.cli.start", "start", "Start a broker and serve until SIGTERM or Ctrl-C."),
+    "dev": Subcommand(
+        "kbroker.cli.dev.command", "dev", "Start a cluster on this machine and serve until Ctrl-C."
+    ),
+    "topic": Subcommand(
+        "kbroker.cli.topic.commands", "topic", "Create, list, describe, delete and alter topics."
+    ),
+    "produce": Subcommand(
         "kbroker.cli.produce", "produce", "Produce records to a topic, from stdin or from files."
     ),
-    "consume": Verb("kbroker.cli.consume", "consume", "Consume records from topics and print them."),
-    "group": Verb(
+    "consume": Subcommand("kbroker.cli.consume", "consume", "Consume records from topics and print them."),
+    "group": Subcommand(
         "kbroker.cli.group.commands",
         "group",
         "List and describe consumer groups, reset their offsets, and delete them.",
     ),
-    "transaction": Verb(
+    "transaction": Subcommand(
         "kbroker.cli.transaction",
         "transaction",
         "List, describe and abort transactions, and find hanging ones.",
     ),
-    "schema": Verb(
+    "schema": Subcommand(
         "kbroker.cli.schema", "schema", "List, show, compare, register, check and delete schemas."
     ),
-    "console": Verb(
+    "console": Subcommand(
         "kbroker.cli.console", "console", "Serve a web console for a cluster's topics, records and groups."
     ),
-    "registry": Verb(
+    "registry": Subcommand(
         "kbroker.cli.registry",
         "registry",
         "Serve Avro, Protobuf and JSON schemas through Confluent's REST API.",
     ),
-    "config": Verb("kbroker.cli.config", "config", "Show and change configs of topics, brokers and groups."),
-    "cluster": Verb(
+    "config": Subcommand(
+        "kbroker.cli.config", "config", "Show and change configs of topics, brokers and groups."
+    ),
+    "cluster": Subcommand(
         "kbroker.cli.cluster",
         "cluster",
         "Check cluster health, rebalance, decommission brokers, and elect leaders.",
     ),
-    "user": Verb(
+    "user": Subcommand(
         "kbroker.cli.user", "user", "Create, list and delete SCRAM users, and change their passwords."
     ),
-    "certs": Verb("kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."),
-    "init": Verb(
+    "certs": Subcommand(
+        "kbroker.cli.setup.certs", "certs", "Create, renew, revoke and show TLS certificates."
+    ),
+    "init": Subcommand(
         "kbroker.cli.setup.init",
         "init",
         "Write ready-to-use configuration files for brokers and their clients.",
     ),
-    "acl": Verb(
+    "acl": Subcommand(
         "kbroker.cli.acl", "acl", "Create, list and remove ACLs, which allow or deny operations to users."
     ),
-    "client": Verb(
+    "client": Subcommand(
         "kbroker.cli.client", "client", "List the connected clients, their load and their topics."
     ),
-    "quota": Verb(
+    "quota": Subcommand(
         "kbroker.cli.quota",
         "quota",
         "Set, list and remove client quotas of users, client ids and IP addresses.",
     ),
-    "apply": Verb(
+    "apply": Subcommand(
         "kbroker.cli.apply",
         "apply",
         "Make a cluster match a file of topics, users, ACLs, quotas and schemas.",
     ),
-    "export": Verb(
+    "export": Subcommand(
         "kbroker.cli.export_import", "export", "Write a cluster's topics, ACLs and quotas to a file."
     ),
-    "import": Verb(
+    "import": Subcommand(
         "kbroker.cli.export_import", "import_", "Apply a file written by `kbroker export` to a cluster."
     ),
-    "mirror": Verb(
+    "mirror": Subcommand(
         "kbroker.cli.mirror.commands",
         "mirror",
         "Replicate another cluster's topics and groups, with the same offsets.",
     ),
-    "profile": Verb(
+    "profile": Subcommand(
         "kbroker.cli.profile",
         "profile",
         "Save connections to clusters under a name, and switch between them.",
     ),
-    "doctor": Verb(
+    "doctor": Subcommand(
         "kbroker.cli.doctor",
         "doctor",
         "Diagnose the connection to a cluster.",
     ),
-    "monitoring": Verb(
+    "monitoring": Subcommand(
         "kbroker.cli.monitoring",
         "monitoring",
         "Print the alerts for Prometheus or the dashboard for Grafana.",
     ),
-    "completion": Verb(
+    "completion": Subcommand(
         "kbroker.cli.completion",
         "completion",
         "Print the Tab completion script for a shell.",
     ),
-    "backup": Verb(
+    "backup": Subcommand(
         "kbroker.cli.backup.commands",
         "backup",
         "Create, list and verify backups in object storage, and restore a topic.",
     ),
-    "recover": Verb(
+    "recover": Subcommand(
         "kbroker.cli.recover",
         "recover",
         "Recover the controller quorum after most voters have lost their disks.",
     ),
-    "dump-log": Verb(
+    "dump-log": Subcommand(
         "kbroker.cli.dump_log",
         "dump_log",
         "Print and check log segments and their indexes, like kafka-dump-log.",
@@ -147,7 +155,7 @@ HELP_SECTIONS = {
 }
 
 
-class LazyVerbs(click.Group):
+class LazySubcommands(click.Group):
     """A click group that lists its subcommands from `VERBS`, and imports only the subcommand that is used."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -156,10 +164,10 @@ class LazyVerbs(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import and return the subcommand `cmd_name`, or return None if the name is unknown."""
-        verb = VERBS.get(cmd_name)
-        if verb is None:
+        subcommand = VERBS.get(cmd_name)
+        if subcommand is None:
             return None
-        command = getattr(importlib.import_module(verb.module), verb.attribute)
+        command = getattr(importlib.import_module(subcommand.module), subcommand.attribute)
         assert isinstance(command, click.Command)
         return command
 
@@ -195,9 +203,9 @@ class LazyVerbs(click.Group):
         """Resolve the subcommand. Suggest a fix for an unknown name, because click only suggests imported commands."""
         word = args[0]
         if word not in VERBS and not word.startswith("-") and not ctx.resilient_parsing:
-            from kbroker.cli.advice.kafka_hints import hint_for_verb
+            from kbroker.cli.advice.kafka_hints import hint_for_command
 
-            raise click.UsageError(f"No such command {word!r}. {hint_for_verb(word, list(VERBS))}", ctx)
+            raise click.UsageError(f"No such command {word!r}. {hint_for_command(word, list(VERBS))}", ctx)
         return super().resolve_command(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
@@ -205,12 +213,12 @@ class LazyVerbs(click.Group):
         from click.shell_completion import CompletionItem
 
         options = click.Command.shell_complete(self, ctx, incomplete)
-        verbs = [
-            CompletionItem(name, help=verb.help)
-            for name, verb in VERBS.items()
+        subcommands = [
+            CompletionItem(name, help=subcommand.help)
+            for name, subcommand in VERBS.items()
             if name.startswith(incomplete)
         ]
-        return [*verbs, *options]
+        return [*subcommands, *options]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by task, with their descriptions aligned across all sections."""
@@ -244,7 +252,7 @@ def _tell_version(context: click.Context, _: click.Parameter, asked: bool) -> No
         context.exit()
 
 
-@click.command(cls=LazyVerbs, context_settings={"help_option_names": ["-h", "--help"]})
+@click.command(cls=LazySubcommands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.option(
     "--version",
     is_flag=True,

@@ -1,6 +1,6 @@
 """The shared options, startup, confirmation prompts and exit codes of the subcommands that connect to a cluster.
 
-A subcommand ("verb") is a coroutine that gets a `Session`. `remote` adds the connection options, and runs it in stages:
+A subcommand is a coroutine that gets a `Session`. `remote` adds the connection options, and runs it in stages:
 
 1. The options, environment variables, files and profiles become `ClientSettings`. If one source of the address
    overrides another, a notice on stderr says so.
@@ -258,17 +258,17 @@ def refuse_dashes(ctx: click.Context, param: click.Parameter, value: Any) -> Any
     return value
 
 
-def remote(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Turn a coroutine `verb(session, ...)` into a click command function that has the connection options."""
+def remote(subcommand: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """Turn a coroutine `subcommand(session, ...)` into a click command function that has the connection options."""
 
-    @functools.wraps(verb)
+    @functools.wraps(subcommand)
     def command(output: str, **given: Any) -> None:
         connection = {name: given.pop(name) for name in CONNECTION_OPTIONS}
         check_text([value for name, value in given.items() if name not in NOT_CHECKED])
         source = click.get_current_context().get_parameter_source("bootstrap")
         connection["by_variable"] = source is click.core.ParameterSource.ENVIRONMENT
         yes = given.pop("yes", False)
-        run(functools.partial(verb, **given), connection, output, yes=yes)
+        run(functools.partial(subcommand, **given), connection, output, yes=yes)
 
     for option in reversed(_CONNECTION):
         command = option(command)
@@ -400,13 +400,15 @@ def awaiting_input() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def interruptible(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., Coroutine[Any, Any, None]]:
+def interruptible(
+    subcommand: Callable[..., Coroutine[Any, Any, None]],
+) -> Callable[..., Coroutine[Any, Any, None]]:
     """Let Ctrl-C and SIGTERM cancel a subcommand even while it computes or blocks on a file, not only at an await.
 
     CancelledError can be raised at any line, so the subcommand must not need to clean up anything in the cluster.
     """
 
-    @functools.wraps(verb)
+    @functools.wraps(subcommand)
     async def guarded(*arguments: Any, **options: Any) -> None:
         import asyncio
         import signal
@@ -433,7 +435,7 @@ def interruptible(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
                 if signal.getsignal(number) is not signal.SIG_IGN:
                     handlers[number] = signal.signal(number, end)
         try:
-            await verb(*arguments, **options)
+            await subcommand(*arguments, **options)
         except asyncio.CancelledError:
             if signal.SIGINT in received:
                 leave(INTERRUPTED)
@@ -464,14 +466,14 @@ def _exit_after(seconds: float, code: int, context: click.Context, earlier_threa
 
 
 def run(
-    verb: Callable[[Session], Coroutine[Any, Any, None]],
+    subcommand: Callable[[Session], Coroutine[Any, Any, None]],
     connection: dict[str, Any],
     output: str,
     *,
     yes: bool = False,
     is_kafka_tool: bool = False,
 ) -> None:
-    """Run the subcommand `verb` with a new `Session`, and convert its errors to messages and exit codes."""
+    """Run `subcommand` with a new `Session`, and convert its errors to messages and exit codes."""
     import asyncio
 
     from kbroker.cli.advice.proposals import note_invocation
@@ -489,7 +491,7 @@ def run(
             note_invocation(settings)
             session = Session(settings, output, yes=yes)
             with _naming_target(session, is_kafka_tool=is_kafka_tool):
-                asyncio.run(_run_until_sigterm(verb(session)))
+                asyncio.run(_run_until_sigterm(subcommand(session)))
                 session.refuse_foreign_brokers()
         except asyncio.CancelledError:
             leave(TERMINATED)
@@ -579,8 +581,8 @@ def stdout_written() -> Iterator[None]:
         raise Failure(f"stdout cannot be written: {error.strerror}") from None
 
 
-async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
-    """Run `verb`, and cancel it on SIGTERM as on Ctrl-C, so that it can leave its group or delete a temporary topic."""
+async def _run_until_sigterm(subcommand: Coroutine[Any, Any, None]) -> None:
+    """Run `subcommand`. SIGTERM cancels it like Ctrl-C, so that it can leave its group or delete a temporary topic."""
     import asyncio
     import signal
 
@@ -590,7 +592,7 @@ async def _run_until_sigterm(verb: Coroutine[Any, Any, None]) -> None:
         loop.add_signal_handler(signal.SIGTERM, task.cancel)
     except (RuntimeError, ValueError):
         pass  # only the main thread can install signal handlers
-    await verb
+    await subcommand
 
 
 def client_settings_of(connection: dict[str, Any], *, ask: AskPassword | None = None) -> ClientSettings:

@@ -57,14 +57,14 @@ def _subject(ctx: click.Context, param: click.Parameter, value: str | None) -> A
 subject_argument = click.argument("subject", shell_complete=complete_subjects, callback=_subject)
 
 
-def with_registry(verb: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Turn a coroutine `verb(session, registry, ...)` into a click command function that contacts only the registry."""
+def with_registry(subcommand: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+    """Turn a coroutine `subcommand(session, registry, ...)` into a click callback that contacts only the registry."""
 
-    @functools.wraps(verb)
+    @functools.wraps(subcommand)
     async def connected(session: Session, schema_registry: str | None, **given: Any) -> None:
         with closing(required_registry(session.settings, schema_registry)) as registry:
             session.target = target_of(session.settings, schema_registry, registry.settings)
-            await verb(session, registry, **given)
+            await subcommand(session, registry, **given)
 
     command: Callable[..., None] = registry_option("The schema registry. Defaults to localhost:8081")(
         remote(interruptible(connected))

@@ -54,23 +54,23 @@ class Commands:
         elif settings.profile and user:
             self._login = self._connection
 
-    def of(self, verb: str, name: str | None = None, *options: str) -> str:
+    def of(self, subcommand: str, name: str | None = None, *options: str) -> str:
         """Return the command line for a subcommand such as "topic delete". `name` is the topic or group to act on."""
         if name is not None and name.startswith("-"):
-            return self._line(verb, [*options, *self._connection, "--", name])
+            return self._line(subcommand, [*options, *self._connection, "--", name])
         named = [] if name is None else [name]
-        return self._line(verb, [*named, *options, *self._connection])
+        return self._line(subcommand, [*named, *options, *self._connection])
 
     @property
     def for_messages(self) -> ClusterCommands:
         """A builder for the commands that the client's warning messages suggest to this user."""
         return ClusterCommands(tuple(self._connection), tuple(self._administrator))
 
-    def of_registry(self, verb: str, *names: str) -> str:
+    def of_registry(self, subcommand: str, *names: str) -> str:
         """Return the command line for a subcommand that contacts only the schema registry."""
         options = [*self._registry, *self._login]
         words = [*options, "--", *names] if names[0].startswith("-") else [*names, *options]
-        return self._line(verb, words)
+        return self._line(subcommand, words)
 
     def consuming(self, topic: str, partition: int, offset: int, *, has_schema: bool) -> str:
         """Return the command that prints a record."""
@@ -106,7 +106,7 @@ class Commands:
             return f"{command} < record.jsonl"
         return f"printf '%s\\n' {shlex.quote(visible(line.decode()))} | {command}"
 
-    def _line(self, verb: str, words: list[str]) -> str:
+    def _line(self, subcommand: str, words: list[str]) -> str:
         inherits = self._inherits_login and self._registry[0] in words
         variable = [f"KBROKER_SCHEMA_REGISTRY_LOGIN={INHERIT}"] * inherits
-        return shell_line([*variable, "kbroker", *verb.split(), *words])
+        return shell_line([*variable, "kbroker", *subcommand.split(), *words])

@@ -90,9 +90,9 @@ def test_nothing_is_asked_if_the_brokers_delete_no_topics(cli, prompts):
 
 
 @pytest.mark.parametrize(
-    "verb", [["delete"], ["delete-records", "--before", "end"]], ids=lambda verb: verb[0]
+    "subcommand", [["delete"], ["delete-records", "--before", "end"]], ids=lambda subcommand: subcommand[0]
 )
-def test_a_topic_that_is_recreated_during_the_question_is_kept(cli, broker, topic, prompts, verb):
+def test_a_topic_that_is_recreated_during_the_question_is_kept(cli, broker, topic, prompts, subcommand):
     def recreate():
         broker.delete_topic(topic)
         broker.produce(broker.create_topic(topic, 3), b"new", partition=0)
@@ -100,7 +100,7 @@ def test_a_topic_that_is_recreated_during_the_question_is_kept(cli, broker, topi
     broker.produce(topic, b"old", partition=0)
     prompts.meanwhile = recreate
 
-    cli("topic", *verb, topic, code=1)
+    cli("topic", *subcommand, topic, code=1)
 
     assert [b"new"] == [each.value for each in broker.records(topic)]
 

@@ -80,7 +80,7 @@ def test_a_reader_that_goes_away_ends_it_without_a_word(process, cli, topic):
 
 
 @pytest.mark.parametrize(
-    "verb",
+    "subcommand",
     [
         ["consume", "{topic}", "-e"],
         ["consume", "{topic}", "-e", "-o", "json"],
@@ -91,12 +91,12 @@ def test_a_reader_that_goes_away_ends_it_without_a_word(process, cli, topic):
         ["completion", "zsh"],
     ],
 )
-def test_a_full_disk_behind_stdout_is_one_sentence(process, cli, topic, tmp_path, verb, full):
+def test_a_full_disk_behind_stdout_is_one_sentence(process, cli, topic, tmp_path, subcommand, full):
     cli("produce", topic, "-p", 0, stdin=b"line\n" * 5_000)
     file = tmp_path / "00000000000000000000.log"
     file.write_bytes(build_batch([Record(0, 1, None, b"value")]))
 
-    one = process(*(word.format(topic=topic, file=file) for word in verb), **full)
+    one = process(*(word.format(topic=topic, file=file) for word in subcommand), **full)
     _, err = one.communicate(timeout=LIMIT_S)
 
     assert (1, b"Error: stdout cannot be written: %s\n" % WHY_FULL) == (one.returncode, err)

@@ -45,13 +45,13 @@ def own_configs(cli, broker, name):
 
 
 @pytest.mark.parametrize("by_prefix", [False, True])
-@pytest.mark.parametrize("verb", ["import", "apply"])
+@pytest.mark.parametrize("subcommand", ["import", "apply"])
 def test_inherited_retention_is_set_where_the_new_brokers_differ(
-    cli, keeping, target, exported, name, verb, by_prefix
+    cli, keeping, target, exported, name, subcommand, by_prefix
 ):
     file = exported(keeping, *["--prefix", name] * by_prefix)
 
-    cli(verb, file, "-b", target.bootstrap_servers)
+    cli(subcommand, file, "-b", target.bootstrap_servers)
 
     wanted = {"retention.ms": "-1", "cleanup.policy": "delete,compact", "retention.bytes": "5000"}
     assert wanted == own_configs(cli, target, name)

@@ -213,9 +213,9 @@ def test_a_topic_that_cannot_be_created_by_itself(cli):
     )
 
 
-@pytest.mark.parametrize("verb", ["produce", "consume"])
-def test_an_invalid_topic_name_is_refused(cli, verb):
-    failed = cli(verb, "b/d", stdin=b"x\n", code=1)
+@pytest.mark.parametrize("subcommand", ["produce", "consume"])
+def test_an_invalid_topic_name_is_refused(cli, subcommand):
+    failed = cli(subcommand, "b/d", stdin=b"x\n", code=1)
 
     assert failed.err.startswith(
         "Error: 'b/d' is not a valid topic name. Use up to 249 ASCII letters, digits, "

@@ -304,11 +304,11 @@ def test_features(run: Run, fail: Run) -> None:
 
 
 def test_there_are_no_acls(fail: Run, topic: str) -> None:
-    for verb in (
+    for subcommand in (
         ("--list",),
         ("--add", "--allow-principal", "User:somebody", "--operation", "Read", "--topic", topic),
     ):
-        assert "No Authorizer is configured" in fail(ACLS, *verb)
+        assert "No Authorizer is configured" in fail(ACLS, *subcommand)
 
 
 def test_the_metadata_quorum(run: Run, nodes: dict[str, str]) -> None:

@@ -142,8 +142,8 @@ def test_a_group_that_runs_or_is_ahead_at_the_target_keeps_its_offsets_and_must_
     ]
 
 
-@pytest.mark.parametrize("verb", ["promote", "copy"])
-def test_an_interrupted_promotion_is_finished_by_the_same_command(old, new, mirror, monkeypatch, verb):
+@pytest.mark.parametrize("subcommand", ["promote", "copy"])
+def test_an_interrupted_promotion_is_finished_by_the_same_command(old, new, mirror, monkeypatch, subcommand):
     async def set_and_fail(*arguments, set_marks=marks.set_marks):
         await set_marks(*arguments)
         raise ClientError("interrupted")
@@ -151,10 +151,10 @@ def test_an_interrupted_promotion_is_finished_by_the_same_command(old, new, mirr
     old.produce("t", "a")
     with monkeypatch.context() as patched:
         patched.setattr(marks, "set_marks", set_and_fail)
-        mirror(verb, code=1)
+        mirror(subcommand, code=1)
     assert {"t": "closing"} == states(mirror)
 
-    mirror(verb)
+    mirror(subcommand)
 
     assert 1 == new.produce("t", "b")[0].offset
 

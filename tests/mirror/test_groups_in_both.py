@@ -25,13 +25,13 @@ def mirror(mirror):
     def groups_in(result):
         return re.findall(r"^  the group (.*?): ", result.stderr, re.MULTILINE)
 
-    def checked(verb, *words, code=0):
+    def checked(subcommand, *words, code=0):
         earlier = []
-        if verb == "promote":
-            earlier.append(mirror(verb, "--dry-run", *words, code=code))
+        if subcommand == "promote":
+            earlier.append(mirror(subcommand, "--dry-run", *words, code=code))
             if not {"--rewind-group", "--keep-group"} & {*words}:
                 earlier.append(mirror("status", "--check", *words, code=code))
-        result = mirror(verb, *words, code=code)
+        result = mirror(subcommand, *words, code=code)
         assert [groups_in(result)] * len(earlier) == list(map(groups_in, earlier))
         return result
 
@@ -336,11 +336,11 @@ def test_a_kept_group_without_traces_of_a_consumer_stays_accepted(old, mirror):
     mirror("status", "--check")
 
 
-@pytest.mark.parametrize("verb", ["force", "copy"])
-def test_a_promotion_without_a_comparison_records_the_offsets_that_were_copied(old, new, mirror, verb):
+@pytest.mark.parametrize("subcommand", ["force", "copy"])
+def test_a_promotion_without_a_comparison_records_the_offsets_that_were_copied(old, new, mirror, subcommand):
     old.produce("t", *"abcdefghi")
     commit(old, "g", 2)
-    if verb == "force":
+    if subcommand == "force":
         mirror("follow", "--once")
         run(new, "mirror", "promote", "--force")
     else:

@@ -85,10 +85,12 @@ def test_a_move_whose_topics_are_all_deleted_needs_no_option_beside_the_groups_o
     assert (2, ["a", "b"]) == (offset_of(new), values(new, "results"))
 
 
-@pytest.mark.parametrize("verb", ["force", "copy"])
-def test_a_promotion_without_a_comparison_records_its_names_and_proposes_each_reset(old, new, mirror, verb):
+@pytest.mark.parametrize("subcommand", ["force", "copy"])
+def test_a_promotion_without_a_comparison_records_its_names_and_proposes_each_reset(
+    old, new, mirror, subcommand
+):
     def open_results():
-        if verb == "copy":
+        if subcommand == "copy":
             return mirror("copy", "--topic", "results")
         mirror("follow", "--once")
         rehearsed = run(new, "mirror", "promote", "--force", "--dry-run")
@@ -105,14 +107,14 @@ def test_a_promotion_without_a_comparison_records_its_names_and_proposes_each_re
 
     result = open_results()
 
-    if verb == "copy":
+    if subcommand == "copy":
         assert "promote again with --rewind-group g\n" in result.stderr
         assert "reset-offsets" not in result.stderr
         mirror("promote", "--rewind-group", "g")
     else:
         assert re.search("offsets at the earlier promotion.*\n.*up to 3 records and duplicate", result.stderr)
         assert ["reset-offsets"] == paste(result)
-    assert (1 if verb == "copy" else 0, "promoted") == (offset_of(new), states(mirror)["results"])
+    assert (1 if subcommand == "copy" else 0, "promoted") == (offset_of(new), states(mirror)["results"])
 
 
 @pytest.mark.parametrize("cause", ["older", "overflowed"])

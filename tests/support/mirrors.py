@@ -138,8 +138,8 @@ class Mirrors:
         self._log.touch()
         self.prelude = prelude
 
-    def __call__(self, verb, *words, code=0):
-        return run(self.target, "mirror", verb, "--from", self.origin, *words, code=code)
+    def __call__(self, subcommand, *words, code=0):
+        return run(self.target, "mirror", subcommand, "--from", self.origin, *words, code=code)
 
     def __enter__(self):
         return self

@@ -95,7 +95,10 @@ ELSEWHERE = {
         ),
         "-m": _NEEDLESS,
     },
-    **{verb: {"--retention": "Use -c retention.ms=7d"} for verb in ("topic create", "topic alter")},
+    **{
+        subcommand: {"--retention": "Use -c retention.ms=7d"}
+        for subcommand in ("topic create", "topic alter")
+    },
     "start": {
         **dict.fromkeys(("--node-id", "--broker-id"), "Use --set node.id=N"),
         "--override": "Use --set NAME=VALUE",
@@ -118,7 +121,7 @@ ELSEWHERE = {
 }
 
 # Hints for other tools' top-level commands, and for words in the wrong order, as in `kbroker list topics`.
-_VERBS = {
+_COMMAND_HINTS = {
     **dict.fromkeys(("list", "ls"), "Use `kbroker topic list` or `kbroker group list`"),
     **dict.fromkeys(
         ("describe", "show", "info"), "Use `kbroker topic describe TOPIC` or `kbroker group describe GROUP`"
@@ -145,7 +148,7 @@ _VERBS = {
 }
 # Maps each synonym of a subcommand to the subcommands that it may mean. The hint suggests the first of them that exists
 # in the command group.
-_SUBVERBS = {
+_SUBCOMMAND_SYNONYMS = {
     **dict.fromkeys(("show", "info", "get"), ("describe", "get", "status")),
     **dict.fromkeys(("health", "describe", "list", "brokers", "partitions"), ("status",)),
     "ls": ("list",),
@@ -163,7 +166,11 @@ _SUBVERBS = {
     **dict.fromkeys(("forceTerminateTransaction", "terminate", "fence"), ("abort",)),
 }
 # The rpk subcommands whose kbroker equivalent is a top-level command.
-_MOVED_VERBS = {"topic consume": "consume TOPIC", "topic produce": "produce TOPIC", "cluster quotas": "quota"}
+_MOVED_SUBCOMMANDS = {
+    "topic consume": "consume TOPIC",
+    "topic produce": "produce TOPIC",
+    "cluster quotas": "quota",
+}
 # The minimum similarity at which a subcommand is suggested for an unknown word. It must exceed 0.77, the similarity of
 # `remove` and `recover`.
 _ALIKE = 0.8
@@ -194,15 +201,15 @@ _NO_COMMAND = re.compile(r"No such command '([^']*)'")
 _ADDRESS_ALONE = re.compile(r"Got unexpected extra argument \(\S+:[0-9]+\)")
 
 
-def hint_for_verb(word: str, verbs: Sequence[str]) -> str:
+def hint_for_command(word: str, subcommands: Sequence[str]) -> str:
     """Return a hint about the subcommand that the user may have meant by the unknown `word`."""
-    return _VERBS.get(word.lower()) or _guess(word, verbs)
+    return _COMMAND_HINTS.get(word.lower()) or _guess(word, subcommands)
 
 
 def hint_for_key() -> str:
     """Return a hint, specific to the running command, for a `--key` value that is not a file."""
     ctx = click.get_current_context(silent=True)
-    return _OF_KEY.get(_verb_of(ctx) if ctx else "", "check its path")
+    return _OF_KEY.get(_subcommand_of(ctx) if ctx else "", "check its path")
 
 
 def with_hint(error: click.UsageError) -> click.UsageError:
@@ -217,7 +224,7 @@ def with_hint(error: click.UsageError) -> click.UsageError:
     elif isinstance(error, click.BadParameter) and error.param is not None and ctx.info_name in _OF_RECORDS:
         hint = _OF_VALUES.get((ctx.info_name, error.param.name or ""), "")
     elif ctx.parent and isinstance(ctx.command, click.Group) and (word := _NO_COMMAND.match(error.message)):
-        hint = _hint_for_subverb(word[1], ctx.command.list_commands(ctx), ctx)
+        hint = _hint_for_subcommand(word[1], ctx.command.list_commands(ctx), ctx)
     elif isinstance(error, click.BadParameter) and error.param is not None and error.param.name == "kind":
         hint = f"Put the resource type before the name, as in `{ctx.command_path} topic NAME`"
     elif _ADDRESS_ALONE.match(error.message):
@@ -234,14 +241,18 @@ def with_hint(error: click.UsageError) -> click.UsageError:
     return click.UsageError(f"{words.rstrip('.')}. {hint}", ctx)
 
 
-def _hint_for_subverb(word: str, verbs: Sequence[str], ctx: click.Context) -> str:
-    if moved := _MOVED_VERBS.get(f"{_verb_of(ctx)} {word}"):
+def _hint_for_subcommand(word: str, subcommands: Sequence[str], ctx: click.Context) -> str:
+    if moved := _MOVED_SUBCOMMANDS.get(f"{_subcommand_of(ctx)} {word}"):
         return f"Use `kbroker {moved}`"
-    meant = (f"Use `{ctx.command_path} {verb}`" for verb in _SUBVERBS.get(word, ()) if verb in verbs)
-    return next(meant, "") or _guess(word, verbs)
+    meant = (
+        f"Use `{ctx.command_path} {subcommand}`"
+        for subcommand in _SUBCOMMAND_SYNONYMS.get(word, ())
+        if subcommand in subcommands
+    )
+    return next(meant, "") or _guess(word, subcommands)
 
 
-def _guess(word: str, verbs: Sequence[str]) -> str:
+def _guess(word: str, subcommands: Sequence[str]) -> str:
     """Suggest the subcommand of which `word` is a close misspelling, or else list all subcommands.
 
     The match is strict because a merely similar subcommand can be destructive, such as `delete` for `delete-config`, or
@@ -249,22 +260,24 @@ def _guess(word: str, verbs: Sequence[str]) -> str:
     """
     word = word.lower()
     likeness = {
-        verb: 1.0 if sorted(word) == sorted(verb) else SequenceMatcher(None, word, verb).ratio()
-        for verb in verbs
-        if abs(len(word) - len(verb)) <= 1
+        subcommand: 1.0
+        if sorted(word) == sorted(subcommand)
+        else SequenceMatcher(None, word, subcommand).ratio()
+        for subcommand in subcommands
+        if abs(len(word) - len(subcommand)) <= 1
     }
     nearest = max(likeness, key=likeness.__getitem__, default="")
     return (
         f"Did you mean {nearest}?"
         if likeness.get(nearest, 0) >= _ALIKE
-        else f"Available commands: {', '.join(verbs)}"
+        else f"Available commands: {', '.join(subcommands)}"
     )
 
 
 def _hint(option: str, ctx: click.Context) -> str:
     command, path = ctx.command, ctx.command_path
-    if isinstance(command, click.Group) and (verb := option.lstrip("-")) in command.commands:
-        return f"Use `{path} {verb}`"
+    if isinstance(command, click.Group) and (subcommand := option.lstrip("-")) in command.commands:
+        return f"Use `{path} {subcommand}`"
     for param in command.params:
         if (
             isinstance(param, click.Argument)
@@ -274,7 +287,7 @@ def _hint(option: str, ctx: click.Context) -> str:
             name = (param.name or "").removesuffix("s")
             return f"Pass the {name} as a positional argument, as in `{path} {name.upper()}`"
     own = {flag for param in command.params for flag in param.opts}
-    known = (_OF_CLIENTS if "--command-config" in own else {}) | ELSEWHERE.get(_verb_of(ctx), {})
+    known = (_OF_CLIENTS if "--command-config" in own else {}) | ELSEWHERE.get(_subcommand_of(ctx), {})
     if option in known:
         return known[option]
     if option == "--dry-run" and "--execute" in own:
@@ -285,7 +298,7 @@ def _hint(option: str, ctx: click.Context) -> str:
     return f"If a name starts with a dash, put -- before it, as in `{path} -- {option}...`"
 
 
-def _verb_of(ctx: click.Context) -> str:
+def _subcommand_of(ctx: click.Context) -> str:
     """Return a command's words after the program's name, such as "topic create"."""
     return ctx.command_path.removeprefix(ctx.find_root().command_path).strip()
 

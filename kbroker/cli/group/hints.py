@@ -78,9 +78,9 @@ def explain_group(group: GroupStatus, commands: ClusterCommands, *, is_watched: 
                 fg=color_of({"status": each.status}),
             )
     which = "" if marked == shown else f" in {len(shown)} of them"
-    verb = "stuck" if all(each.status is Status.STUCK for each in marked) else "behind"
+    status = "stuck" if all(each.status is Status.STUCK for each in marked) else "behind"
     _propose(
-        f"the group is {verb} in {counted(len(marked), 'partition')}. If a record stops a consumer, take its offset from "
+        f"the group is {status} in {counted(len(marked), 'partition')}. If a record stops a consumer, take its offset from "
         f"the consumer's log, because it may be before or after the committed offset. "
         f"To see the nearby records{which}, run",
         [_consume_command(each, commands) for each in shown],

@@ -87,7 +87,7 @@ def run(
         properties = client_properties(flags)
     seconds = (_timeout_ms(properties) if wait_ms is None else wait_ms) / 1000
 
-    async def verb(session: Session) -> None:
+    async def subcommand(session: Session) -> None:
         async with contextlib.aclosing(session.cluster()) as cluster:
             await _wait_for(cluster, brokers, seconds)
             await action(cluster, flags)
@@ -98,7 +98,7 @@ def run(
         if name not in ("bootstrap", "profile")
     }
     connection |= {"bootstrap": flags.bootstrap_server, "properties": properties}
-    common.run(verb, connection, "text", is_kafka_tool=True)
+    common.run(subcommand, connection, "text", is_kafka_tool=True)
 
 
 def _timeout_ms(properties: Mapping[str, str]) -> int:

@@ -57,9 +57,9 @@ class Wish:
         """Return the kbroker command line for `words`, with the options that connect to the same cluster."""
         return self.commands.line(words[0], options=words[1:])
 
-    def on_target(self, verb: str, *options: str) -> str:
-        """Return the command line that runs `verb` on the target topic, even if the topic's name starts with a dash."""
-        return self.commands.line(verb, self.target, options=options)
+    def on_target(self, subcommand: str, *options: str) -> str:
+        """Return the command line that runs `subcommand` on the target topic, even if its name starts with a dash."""
+        return self.commands.line(subcommand, self.target, options=options)
 
 
 def notice(text: str) -> None:

@@ -111,13 +111,13 @@ def test_a_hint_that_is_true_of_another_verb_is_not_given(cli, line):
     assert not re.search("--execute|consume|until Ctrl-C|put -- before", said), said
 
 
-@pytest.mark.parametrize("verb", ELSEWHERE)
-def test_each_hint_is_for_an_option_that_its_verb_lacks_and_names_options_that_it_has(cli, verb):
-    help_text = cli(*verb.split(), "--help").out
+@pytest.mark.parametrize("subcommand", ELSEWHERE)
+def test_each_hint_is_for_an_option_that_its_verb_lacks_and_names_options_that_it_has(cli, subcommand):
+    help_text = cli(*subcommand.split(), "--help").out
     own = set(re.findall(r"(?<= )--?[A-Za-z][\w-]*", help_text.partition("Options:")[2]))
 
-    for option, hint in ELSEWHERE[verb].items():
-        assert hint in cli(*verb.split(), option, code=2).err
+    for option, hint in ELSEWHERE[subcommand].items():
+        assert hint in cli(*subcommand.split(), option, code=2).err
         if "kbroker " not in hint:
             assert set(re.findall(r"(?<![\w-])(?:--[a-z-]+|-[a-zK])\b", hint)) <= own, hint
 

@@ -93,10 +93,10 @@ def test_verify_names_every_faulty_object_with_its_partition_and_offsets(cli, ba
     assert "point 1 of 2027-01-15T08:00:00.000Z cannot be restored" in done.err
 
 
-@pytest.mark.parametrize("verb", ["list", "verify"])
-def test_a_wrong_url_is_named(cli, backup, verb):
-    assert "has no restore point" in cli("backup", verb, backup.url, code=1).err
-    assert "specify a directory as file:///FOLDER" in cli("backup", verb, backup.folder, code=2).err
+@pytest.mark.parametrize("subcommand", ["list", "verify"])
+def test_a_wrong_url_is_named(cli, backup, subcommand):
+    assert "has no restore point" in cli("backup", subcommand, backup.url, code=1).err
+    assert "specify a directory as file:///FOLDER" in cli("backup", subcommand, backup.folder, code=2).err
 
 
 @pytest.mark.parametrize("flag", ["--restore", "--at"])

@@ -69,8 +69,8 @@ def deleting(request, broker, cli, topic):
 
 
 def test_ctrl_c_at_the_question_ends_it_at_once(process, deleting):
-    verb, is_there = deleting
-    with asked(process, *verb) as (one, terminal, _):
+    subcommand, is_there = deleting
+    with asked(process, *subcommand) as (one, terminal, _):
         os.write(terminal, b"\x03")
 
         assert 130 == ended(one, terminal)
@@ -82,8 +82,8 @@ def test_ctrl_c_at_the_question_ends_it_at_once(process, deleting):
     ("typed", "code", "stays"), [(b"y\n", 0, False), (b"\n", 1, True), (b"no\n", 1, True)]
 )
 def test_nothing_but_a_yes_deletes(process, deleting, typed, code, stays):
-    verb, is_there = deleting
-    with asked(process, *verb) as (one, terminal, _):
+    subcommand, is_there = deleting
+    with asked(process, *subcommand) as (one, terminal, _):
         os.write(terminal, typed)
 
         assert code == ended(one, terminal)

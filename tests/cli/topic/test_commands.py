@@ -111,7 +111,7 @@ def test_conflicting_changes_of_one_config_are_refused(cli, topic, args, said):
 
 
 @pytest.mark.parametrize(
-    ("verb", "given", "cure"),
+    ("subcommand", "given", "cure"),
     [
         ("alter", "retention.ms=", "to restore the default, use --unset retention.ms"),
         ("alter", "compression.type= ", "to restore the default, use --unset compression.type"),
@@ -120,10 +120,10 @@ def test_conflicting_changes_of_one_config_are_refused(cli, topic, args, said):
         ("create", "segment.bytes=10GiB", "expected a number of bytes, at most 2147483647"),
     ],
 )
-def test_a_refused_config_comes_with_the_cure(cli, topic, verb, given, cure):
-    name = topic if verb == "alter" else "not-to-be"
+def test_a_refused_config_comes_with_the_cure(cli, topic, subcommand, given, cure):
+    name = topic if subcommand == "alter" else "not-to-be"
 
-    assert f"; {cure} (INVALID_CONFIG)\n" in cli("topic", verb, name, "-c", given, code=1).err
+    assert f"; {cure} (INVALID_CONFIG)\n" in cli("topic", subcommand, name, "-c", given, code=1).err
 
 
 def test_fewer_partitions_are_refused(cli, topic):
