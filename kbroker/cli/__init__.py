@@ -1,7 +1,27 @@
-"""The `kbroker` command line. Each subcommand ("verb") is a thin click command that is imported only when it is used.
+"""The `kbroker` command line. Each subcommand is a thin click command that is imported only when it is used.
 
 Subcommands import heavy modules inside their functions, to keep startup fast. `kbroker --help` imports no subcommand,
-because `VERBS` has their names and summaries.
+because `VERBS` in this module has their names and summaries. Logic that the console also needs is in `kbroker.client`.
+
+A subcommand's module or folder has the subcommand's name, as `produce` and `topic/` do, with these additions:
+
+- `start` builds a broker's settings from its options, and `serving/` sets up its process.
+- `records/` reads the input of `produce`, and has the read loop and the output of `consume`.
+- `diagnosis/` has the checks of `doctor`, and `dumps/` the file parsers of `dump_log`.
+- `setup/` has `kbroker init` and `kbroker certs`, and `export_import` has `kbroker export` and `kbroker import`.
+- `restore/` has `kbroker backup restore`.
+
+The subcommands share these parts:
+
+- `common` adds the connection options to a subcommand, runs it, shows confirmation prompts, and sets the exit status.
+- `connecting/` decides which cluster and login a subcommand uses, from flags, variables, files and profiles.
+- `terminal/` prints tables, errors, help and progress, and decides whether to ask for confirmation.
+- `advice/` adds hints and suggested commands to error messages.
+- `arguments` declares arguments such as a topic, and `completion` looks up their names for Tab completion. `positions`
+  has the options that take an offset or a time, and `buckets` the arguments that name a bucket.
+
+Two folders are separate entry points. `container/` starts a broker in the container image, and `kafka_tools/` replaces
+Kafka's own tools, such as kafka-topics.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""The `kbroker cluster` commands, which show a cluster's health and manage the placement of replicas and leaders."""
+"""The `kbroker cluster` commands, which show a cluster's health and manage the placement of replicas and leaders.
+
+- `status` has the command of that name, and `status_tables` its tables. `client/monitoring/health.py` decides what is
+  unhealthy.
+- `moves` has `balance` and `remove`. `plans` formats the controller's plan, and `waiting` waits for its reassignments.
+- `leaders` has `elect-leaders`.
+- `losses` has `accept-loss` and `reuse-offsets`.
+"""
 
 from __future__ import annotations
 

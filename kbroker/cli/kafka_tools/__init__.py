@@ -1,8 +1,14 @@
 """Replacements for Kafka's command-line tools, with the same names and flags.
 
-Run a tool with `python -m kbroker.cli.kafka_tools TOOL ARGS...`. Each module translates one tool's flags into calls
-to `kbroker.client`, and prints in Kafka's format. Only the requested tool's module is imported, because health
-checks run these tools every second.
+Run a tool with `python -m kbroker.cli.kafka_tools TOOL ARGS...`. Each tool's module translates its flags into calls to
+`kbroker.client`, and prints in Kafka's format. Only the requested tool's module is imported, because health checks run
+these tools every second.
+
+- A tool's module is named after the tool: `topics` is kafka-topics, and `api_versions` is kafka-broker-api-versions. In
+  this module, `TOOLS` lists them, and `REPLACEMENTS` has the advice for the tools that kbroker does not provide.
+- `flags` parses flags as Kafka's tools do. `connecting` defines the connection flags, and waits for the cluster.
+- `group_offsets` implements --reset-offsets and --delete-offsets for kafka-consumer-groups.
+- `formatter` prints the records of kafka-console-consumer, and `tables` prints tables.
 """
 
 from __future__ import annotations

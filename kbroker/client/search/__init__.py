@@ -1,1 +1,7 @@
-"""Browses and filters a topic's records, for the console and for `kbroker consume`."""
+"""Browses and filters a topic's records, for the console and for `kbroker consume`.
+
+- `browsing` pages through a topic and searches across its partitions, in bounded memory.
+- `record_filters` decides whether a record matches a text, key, header or JMESPath filter.
+- `text_matching` finds a text in records as they are displayed.
+- `batch_filter` applies the filters to the batches that a consumer receives.
+"""
