@@ -32,6 +32,10 @@ DECOMPRESSED_MAX_OPTION = "kbroker.batch.decompressed.bytes.max"
 STORED_BATCH_BYTES_MAX = 128 << 20
 
 
+# A topic name and a partition index as a plain tuple, which is cheaper to create than a `TopicPartition`.
+PartitionKey = tuple[str, int]
+
+
 class TopicPartition(NamedTuple):
     """One partition of a topic, by name."""
 

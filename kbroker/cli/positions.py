@@ -9,14 +9,14 @@ import click
 
 from kbroker.client.admin.position_text import AS_A_TIME, FORMS, LIKE_A_TIME_FROM, parse
 from kbroker.client.admin.positions import Position
-from kbroker.client.admin.topics_and_configs import Place
+from kbroker.model import PartitionKey
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 HELP = FORMS
 
 
-def beyond(where: Position | None, positions: Mapping[Place, int]) -> str | None:
+def beyond(where: Position | None, positions: Mapping[PartitionKey, int]) -> str | None:
     """Return a notice if the offset in `where` is beyond the end offset of every partition, or else None.
 
     `positions` has the offset at which each partition will actually be read.

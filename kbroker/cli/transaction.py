@@ -33,8 +33,8 @@ from kbroker.client.monitoring.open_transactions import (
 )
 
 if TYPE_CHECKING:
-    from kbroker.client.admin.topics_and_configs import Place
     from kbroker.client.cluster import Cluster
+    from kbroker.model import PartitionKey
 
 UNKNOWN_WHY = "a coordinator is unavailable, or you do not have DESCRIBE permission on some transactional ids"
 INT32_MAX = (1 << 31) - 1
@@ -195,7 +195,9 @@ async def find_hanging(session: Session, topics: tuple[str, ...]) -> None:
         )
 
 
-async def _partitions(cluster: Cluster, names: tuple[str, ...]) -> tuple[list[Place], list[Place]]:
+async def _partitions(
+    cluster: Cluster, names: tuple[str, ...]
+) -> tuple[list[PartitionKey], list[PartitionKey]]:
     """Return the partitions with a leader and those without, for the topics in `names` or, if it is empty, all topics."""
     topics = await cluster.topics(names) or (await cluster.metadata(None)).topics
     leaders = {
@@ -287,7 +289,9 @@ async def _abort_by_id(session: Session, transactional_id: str) -> None:
     )
 
 
-async def _abort_in_partition(session: Session, place: Place, start_offset: int, *, force: bool) -> None:
+async def _abort_in_partition(
+    session: Session, place: PartitionKey, start_offset: int, *, force: bool
+) -> None:
     async with session.cluster() as cluster:
         found = await _abortable(cluster, place, start_offset, force=force)
         where = f"offset {start_offset} of {found.topic}-{found.partition}"
@@ -310,7 +314,9 @@ def _identity(found: transactions.Transaction) -> tuple[str, int, int, int | Non
     return found.state, found.producer_id, found.producer_epoch, found.start_ms
 
 
-async def _abortable(cluster: Cluster, place: Place, start_offset: int, *, force: bool) -> OpenTransaction:
+async def _abortable(
+    cluster: Cluster, place: PartitionKey, start_offset: int, *, force: bool
+) -> OpenTransaction:
     found = await open_at(cluster, place, start_offset)
     if found.status != Status.HANGING and not force:
         raise Failure(printable(_refusal(found, cluster.commands)))

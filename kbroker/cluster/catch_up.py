@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from kbroker.cluster.state import Change, ClusterState
-from kbroker.model import NO_BROKER
+from kbroker.model import NO_BROKER, PartitionKey
 
 # A broker no longer counts as catching up if it has joined no in-sync set for this long. The controller tolerates some
 # delays in a broker that is catching up, so without this limit a slow disk could stay hidden.
 STALLED_SECONDS = 300.0
-
-_Key = tuple[str, int]
 
 
 class CatchUp:
@@ -22,9 +20,9 @@ class CatchUp:
         self._state = state
         self._broker = broker
         # The partitions whose in-sync set the broker has not rejoined since it was fenced. None means all partitions.
-        self._missed: set[_Key] | None = None
+        self._missed: set[PartitionKey] | None = None
         # The partitions in `_missed`, and those that are being reassigned to the broker.
-        self._backlog: set[_Key] = set()
+        self._backlog: set[PartitionKey] = set()
         self._advanced_at = 0.0
         self._is_stale = True
 
@@ -58,12 +56,12 @@ class CatchUp:
         """Count this broker's replicas outside the in-sync set, except leaderless ones and those being moved here."""
         return len(self._outside()[0])
 
-    def _outside(self) -> tuple[set[_Key], set[_Key]]:
+    def _outside(self) -> tuple[set[PartitionKey], set[PartitionKey]]:
         """Return two sets of this broker's partitions that have a leader, but whose in-sync set omits this broker.
 
         The first set has its existing replicas, and the second has the replicas that reassignments are adding.
         """
-        own, behind, moving = self._broker, set[_Key](), set[_Key]()
+        own, behind, moving = self._broker, set[PartitionKey](), set[PartitionKey]()
         for topic, index, each in self._state.partitions():
             if own not in each.isr and own in each.replicas and each.leader != NO_BROKER:
                 (moving if own in each.adding else behind).add((topic.name, index))

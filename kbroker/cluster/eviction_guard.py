@@ -20,13 +20,11 @@ from __future__ import annotations
 from math import inf
 
 from kbroker.cluster.state import Change, ClusterState
-from kbroker.model import NO_BROKER
+from kbroker.model import NO_BROKER, PartitionKey
 
 # A broker that has been out of an in-sync set for this long may report "not ready". It keeps doing so until it has been
 # back in the set for the same time, because a slow follower briefly rejoins every few seconds.
 OUT_OF_SYNC_SECONDS = 15.0
-
-_Key = tuple[str, int]
 
 
 class EvictionGuard:
@@ -67,7 +65,7 @@ class EvictionGuard:
 
     def _read_state(self) -> None:
         state, behind = self._state, set[int]()
-        keys, self._incomplete, self._missing = self._incomplete, set[_Key](), set()
+        keys, self._incomplete, self._missing = self._incomplete, set[PartitionKey](), set()
         for name, index in keys:
             topic = state.topics.get(name)
             if topic is None or index >= len(topic.partitions):

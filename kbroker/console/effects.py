@@ -12,6 +12,7 @@ from kbroker.client.admin import groups, topics_and_configs
 from kbroker.client.admin.config_sources import OF_THE_TOPIC
 from kbroker.client.cluster import Cluster
 from kbroker.console.submissions import digest_of
+from kbroker.model import PartitionKey
 
 
 async def never(cluster: Cluster) -> bool:
@@ -45,7 +46,7 @@ async def has_offsets(group: str, digest: str, cluster: Cluster) -> bool:
     return digest == offsets_digest({place: each.offset for place, each in found.items()})
 
 
-def offsets_digest(offsets: Mapping[topics_and_configs.Place, int]) -> str:
+def offsets_digest(offsets: Mapping[PartitionKey, int]) -> str:
     return digest_of(sorted(offsets.items()))
 
 

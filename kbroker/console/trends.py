@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.monitoring.rates import Rate, Sample, rate_between
+from kbroker.model import PartitionKey
 
 # The maximum time span of a chart. Older samples are discarded.
 WINDOW_SECONDS = 600.0
@@ -115,11 +115,11 @@ class TotalRate:
 
     def __init__(self) -> None:
         self._trend = Trend()
-        self._ends: Mapping[Place, int] = {}
+        self._ends: Mapping[PartitionKey, int] = {}
         self._at: float | None = None
         self._is_running = False  # whether the trend already has a rate sample at the time `_at`
 
-    def add(self, now: float, ends: Mapping[Place, int]) -> None:
+    def add(self, now: float, ends: Mapping[PartitionKey, int]) -> None:
         """Record the current end offsets. A partition adds to the rate only if the previous sample included it too."""
         if self._at is not None and now - self._at < INTERVAL_SECONDS_MIN:
             return

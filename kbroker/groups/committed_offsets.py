@@ -14,9 +14,8 @@ from typing import Final, Protocol
 
 from kbroker.groups.events import Offset
 from kbroker.groups.kinds import CLASSIC
+from kbroker.model import PartitionKey
 from kbroker.protocol.wire import ZERO_UUID
-
-PartitionKey = tuple[str, int]  # topic, partition
 
 # The packed form of an offset: the offset, leader epoch and commit time.
 _SHORT = Struct(">qiq")

@@ -16,16 +16,11 @@ from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode
 from kbroker.groups.answers import reply
-from kbroker.groups.committed_offsets import (
-    CommittedOffsets,
-    GroupInUse,
-    PartitionKey,
-    expired,
-    is_subscribed,
-)
+from kbroker.groups.committed_offsets import CommittedOffsets, GroupInUse, expired, is_subscribed
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.groups.records import OffsetKeys, Record, offset_value
 from kbroker.groups.transactional_offsets import TransactionalOffsets
+from kbroker.model import PartitionKey
 
 _COMMITTED = CommitResult(ErrorCode.NONE)
 

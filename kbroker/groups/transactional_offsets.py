@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kbroker.groups.committed_offsets import CommittedOffsets, PartitionKey
+from kbroker.groups.committed_offsets import CommittedOffsets
 from kbroker.groups.events import Offset
+from kbroker.model import PartitionKey
 
 
 class TransactionalOffsets:

@@ -15,7 +15,6 @@ from typing import NamedTuple
 from uuid import UUID
 
 from kbroker.client.admin import topics_and_configs
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.commands import ClusterCommands
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, state_of
@@ -26,6 +25,7 @@ from kbroker.mirror.reports import Extent, Freshness, TopicFacts, TopicReport
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topic_sync import Survey
 from kbroker.mirror.topics import NEW, Topic
+from kbroker.model import PartitionKey
 from kbroker.seams import Clock
 
 # A copy's topic id, a partition, and the lower of the two clusters' end offsets.
@@ -50,7 +50,9 @@ class Comparison:
         # promoted topic's last batches are not read in every round.
         self._equal_tails: set[_Tail] = set()
 
-    async def extents(self, survey: Survey, known: Mapping[Place, Extent]) -> dict[Place, Extent]:
+    async def extents(
+        self, survey: Survey, known: Mapping[PartitionKey, Extent]
+    ) -> dict[PartitionKey, Extent]:
         """Return the start and end offsets in both clusters for all topics that have no reported problem.
 
         Only partitions that are not in `known` are queried. Partitions that do not respond are omitted.
@@ -73,7 +75,7 @@ class Comparison:
     async def topics(
         self,
         survey: Survey,
-        extents: Mapping[Place, Extent],
+        extents: Mapping[PartitionKey, Extent],
         progress: Progress | None,
         own_records: Mapping[str, int],
     ) -> list[TopicReport]:
@@ -133,14 +135,14 @@ class Comparison:
         return {each.name: notes.freshness(each, stored) for each in copies}
 
     async def _compare_tails(
-        self, survey: Survey, extents: Mapping[Place, Extent], names: list[str]
+        self, survey: Survey, extents: Mapping[PartitionKey, Extent], names: list[str]
     ) -> tuple[dict[str, str], dict[str, str]]:
         """Compare each partition's last common batch. Return the differences and the read errors, both by topic."""
         differences: dict[str, str] = {}
         errors: dict[str, str] = {}
         earlier, self._equal_tails = self._equal_tails, set()
 
-        async def compare(place: Place) -> None:
+        async def compare(place: PartitionKey) -> None:
             (name, index), extent = place, extents[place]
             original, copy = survey.originals[name], survey.copies[name]
             tail = copy.id, index, min(extent.source_end, extent.copy_end)
@@ -181,7 +183,7 @@ class Comparison:
             await self._source.read(original, index, extent.source_end - extent.lag)
 
 
-def scope_of(survey: Survey, extents: Mapping[Place, Extent], commands: ClusterCommands) -> Scope:
+def scope_of(survey: Survey, extents: Mapping[PartitionKey, Extent], commands: ClusterCommands) -> Scope:
     """Return the partitions in which group offsets can be compared.
 
     These are the partitions of topics that were copied from a topic which the source cluster still has.
@@ -203,7 +205,7 @@ def scope_of(survey: Survey, extents: Mapping[Place, Extent], commands: ClusterC
     )
 
 
-def _own_records(survey: Survey, extents: Mapping[Place, Extent]) -> dict[str, int]:
+def _own_records(survey: Survey, extents: Mapping[PartitionKey, Extent]) -> dict[str, int]:
     """Count each promoted topic's target-only records from `extents`, without sending a request.
 
     A topic with partitions that the source does not have is omitted.
@@ -228,13 +230,13 @@ def _copies_in(survey: Survey) -> list[str]:
     ]
 
 
-def _sum_of(topic: Topic, extents: Mapping[Place, Extent]) -> tuple[int, int]:
+def _sum_of(topic: Topic, extents: Mapping[PartitionKey, Extent]) -> tuple[int, int]:
     """Return the sum of a topic's end offsets at the source, and the same sum at the target."""
     found = [extents[place] for place in topic.places if place in extents]
     return sum(each.source_end for each in found), sum(each.copy_end for each in found)
 
 
-async def _ranges(side: Side, places: list[Place]) -> dict[Place, tuple[int, int]]:
+async def _ranges(side: Side, places: list[PartitionKey]) -> dict[PartitionKey, tuple[int, int]]:
     starts = await side.call(topics_and_configs.known_offsets, places, topics_and_configs.EARLIEST)
     ends = await side.call(topics_and_configs.known_offsets, starts, topics_and_configs.LATEST)
     return {place: (starts[place], end) for place, end in ends.items()}

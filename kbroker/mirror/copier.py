@@ -28,7 +28,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.consuming.fetch_results import FetchPosition, FetchResult, Outcome, fetch_request
@@ -42,6 +41,7 @@ from kbroker.mirror.reports import Extent
 from kbroker.mirror.rereading import READ_BYTES
 from kbroker.mirror.side import ISOLATION, REMOTE_WAIT_MS, Side, SideError
 from kbroker.mirror.topics import Topic
+from kbroker.model import PartitionKey
 from kbroker.seams import Clock
 
 # The size limits for one Fetch response, and for the responses of all source brokers together. A larger batch is still
@@ -126,7 +126,7 @@ class Copier:
         self._clock = clock
         self._since_ms = since_ms
         self._rate = bytes_per_second
-        self._jobs: dict[Place, _Job] = {}
+        self._jobs: dict[PartitionKey, _Job] = {}
         self._job_changes = 0
         # The idle partitions of each source leader, in sets that share one Fetch request. A set is removed from its list
         # while it is being fetched.
@@ -163,7 +163,7 @@ class Copier:
         self._jobs, self.stopped = jobs, {}
         self._changed.set()
 
-    def extents(self) -> dict[Place, Extent]:
+    def extents(self) -> dict[PartitionKey, Extent]:
         """Return each partition's start and end offsets in both clusters, as of its last fetch.
 
         A partition is omitted if it is failing, was not fetched within RECENT_MS, or has not passed the divergence checks.
@@ -193,7 +193,7 @@ class Copier:
                 problems[name] = str(job.error)
         return Progress({name: min(each) for name, each in times.items()}, problems)
 
-    def confirm(self, source_ends: Mapping[Place, int], asked_ms: int) -> None:
+    def confirm(self, source_ends: Mapping[PartitionKey, int], asked_ms: int) -> None:
         """Mark each partition whose copy ends at its offset in `source_ends` as caught up at `asked_ms`.
 
         `source_ends` comes from a ListOffsets request that was sent to the source cluster at `asked_ms`.
@@ -217,7 +217,7 @@ class Copier:
         for each, note in due.items():
             each.note_saved(note)
 
-    async def run(self, goals: Mapping[Place, int] | None = None) -> None:
+    async def run(self, goals: Mapping[PartitionKey, int] | None = None) -> None:
         """Copy until cancelled or, with `goals`, until each partition has reached its goal offset, stopped or failed.
 
         A partition that is not in `goals` uses the first high watermark that it fetches. Call this method only once.
@@ -355,7 +355,7 @@ class Copier:
 
     async def _send(
         self, leader: int, jobs: list[_Job], idle: _IdleSet | None
-    ) -> dict[Place, FetchResult] | None:
+    ) -> dict[PartitionKey, FetchResult] | None:
         """Fetch the partitions in `jobs`. Return None if `idle` is given and its response is the same as last time."""
         source = self._source
         share = min(FETCHING_BYTES_MAX, self._rate) / max(len(source.cluster.brokers), 1)
@@ -371,7 +371,7 @@ class Copier:
             idle.fetch = RepeatedFetch(connection, request)
         return await source.fetch_again(idle.fetch)
 
-    def _positions(self, jobs: list[_Job], connection: Connection) -> dict[Place, FetchPosition]:
+    def _positions(self, jobs: list[_Job], connection: Connection) -> dict[PartitionKey, FetchPosition]:
         partitions = (job.partition for job in jobs)
         return {
             each.place: each.position(connection, self._source.leader_of(each.place).epoch)
@@ -379,7 +379,7 @@ class Copier:
         }
 
     def _take_results(
-        self, jobs: list[_Job], results: Mapping[Place, FetchResult], began: float, asked_ms: int
+        self, jobs: list[_Job], results: Mapping[PartitionKey, FetchResult], began: float, asked_ms: int
     ) -> list[_Job]:
         """Start or schedule each partition's next step after a fetch. Return the caught-up partitions for an `_IdleSet`."""
         size, idle_jobs = sum(len(each.records) for each in results.values()), []

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
 from kbroker.client.admin import topics_and_configs
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.tasks import until_one_ends
 from kbroker.config.topic_state import TopicState
@@ -21,6 +20,7 @@ from kbroker.mirror.reports import BEHIND, UNKNOWN, GroupReport, Report, TopicRe
 from kbroker.mirror.side import SideError
 from kbroker.mirror.topic_sync import Survey, TopicSync, check_patterns, is_unsettled
 from kbroker.mirror.topics import Action, stopped
+from kbroker.model import PartitionKey
 from kbroker.observe import logs
 from kbroker.seams import Clock
 
@@ -122,7 +122,7 @@ class Mirror:
         self.copier.assign(survey.followed)
         return survey
 
-    async def copy_to(self, ends: Mapping[Place, int]) -> None:
+    async def copy_to(self, ends: Mapping[PartitionKey, int]) -> None:
         """Copy the records of the topics that `settle` prepared, up to the offsets in `ends`.
 
         If a topic does not get there, the next comparison reports why.

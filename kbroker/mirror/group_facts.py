@@ -14,7 +14,8 @@ from uuid import UUID
 
 from kbroker.client.commands import DEFAULT_CLUSTER, ClusterCommands
 from kbroker.mirror.promotion_record import MISSING, AtSource, Movement, Record, RecordedGroup, movement_in
-from kbroker.mirror.reports import Extent, Place
+from kbroker.mirror.reports import Extent
+from kbroker.model import PartitionKey
 
 
 class Kind(Enum):
@@ -68,13 +69,13 @@ class Offset(NamedTuple):
     metadata: str = ""
 
 
-Offsets = Mapping[Place, Offset]
+Offsets = Mapping[PartitionKey, Offset]
 
 
 class Scope(NamedTuple):
     """The mirrored partitions in which group offsets are compared between the two clusters."""
 
-    extents: Mapping[Place, Extent]
+    extents: Mapping[PartitionKey, Extent]
     source_ids: Mapping[str, UUID]
     promoted: Collection[str] = ()
     # Promoted topics that have been written to since their promotion.
@@ -111,12 +112,12 @@ class GroupFacts(NamedTuple):
     source: Offsets
     target: Offsets
     # For each partition, the offsets that a mirror, rather than a consumer, may have committed in the target cluster.
-    written: Mapping[Place, Collection[int]]
+    written: Mapping[PartitionKey, Collection[int]]
     # The partitions whose offset at the target has a leader epoch. Only consumers commit one, and mirrors do not.
-    with_epoch: Collection[Place] = ()
+    with_epoch: Collection[PartitionKey] = ()
     has_members: bool = False  # whether the group has members at the target
     had_members: bool = False  # whether the group has ever had members at the target
-    at_target: Mapping[Place, int] = {}  # all offsets at the target, including those outside the scope
+    at_target: Mapping[PartitionKey, int] = {}  # all offsets at the target, including those outside the scope
     # The group's offsets in the source cluster, whose digest is stored when a topic is promoted.
     at_source: AtSource = AtSource({})
     choice: Choice = Choice.NONE
@@ -124,21 +125,21 @@ class GroupFacts(NamedTuple):
     is_excluded: bool = False
     # The partitions of promoted topics in which a share group has finished records beyond its start offset in the target
     # cluster.
-    finished_beyond: Collection[Place] = ()
-    outside: Mapping[Place, Outside] = {}
+    finished_beyond: Collection[PartitionKey] = ()
+    outside: Mapping[PartitionKey, Outside] = {}
     # Whether the group's source offsets have changed since the promotion of any topic, selected or not.
     movement: Movement = Movement.NONE
     # The partitions of promoted topics in which the group has offsets, set only while another topic is promoted a second
     # time.
-    surviving: Collection[Place] = ()
+    surviving: Collection[PartitionKey] = ()
 
-    def source_offset(self, place: Place) -> int | None:
+    def source_offset(self, place: PartitionKey) -> int | None:
         """Return the group's source offset in a partition inside or outside the scope, or None."""
         if place in self.outside:
             return self.outside[place].at_source
         return self.source[place].offset if place in self.source else None
 
-    def target_offset(self, place: Place) -> int | None:
+    def target_offset(self, place: PartitionKey) -> int | None:
         """Return the group's target offset in a partition inside or outside the scope, or None."""
         return self.target[place].offset if place in self.target else self.at_target.get(place)
 
@@ -146,7 +147,7 @@ class GroupFacts(NamedTuple):
 class Case(NamedTuple):
     """A comparison of a group's offsets in the two clusters for one partition, as input for the table in `offsets`."""
 
-    place: Place
+    place: PartitionKey
     kind: Kind
     position: Position
     movement: Movement
@@ -197,7 +198,7 @@ def within(at_source: Offset, extent: Extent) -> Offset:
     return Offset(offset, at_source.metadata)
 
 
-def owned(facts: GroupFacts, scope: Scope) -> set[Place]:
+def owned(facts: GroupFacts, scope: Scope) -> set[PartitionKey]:
     """Return the partitions in which the group's target offset counts as written by a mirror, and not by a consumer.
 
     An offset that equals the group's source offset also counts.
@@ -252,7 +253,7 @@ def _in_copy(at_source: Offset | None, present: Offset | None, extent: Extent, *
     return Position.CAPPED if present.offset < min(at_source.offset, extent.source_end) else Position.EQUAL
 
 
-def _in_promoted(group: str, facts: GroupFacts, scope: Scope, place: Place) -> Iterator[Position]:
+def _in_promoted(group: str, facts: GroupFacts, scope: Scope, place: PartitionKey) -> Iterator[Position]:
     at_source, present, extent = facts.source.get(place), facts.target.get(place), scope.extents[place]
     is_rewound = facts.choice is Choice.REWIND
     if (at_source or is_rewound) and missed_count(at_source.offset if at_source else 0, extent):
@@ -296,7 +297,7 @@ def _rewound(at_source: Offset | None, extent: Extent) -> Offset:
     return within(at_source, extent._replace(copy_end=extent.source_end))
 
 
-def _is_further(facts: GroupFacts, scope: Scope, place: Place) -> bool:
+def _is_further(facts: GroupFacts, scope: Scope, place: PartitionKey) -> bool:
     at_source, extent, present = facts.source.get(place), scope.extents[place], facts.target[place].offset
     if place in facts.finished_beyond and (at_source is None or present >= at_source.offset):
         return True

@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from kbroker.client.commands import ClusterCommands
 from kbroker.mirror.group_facts import Case, Choice, GroupFacts, Scope, missed_count
-from kbroker.mirror.reports import Place, loss_of_deletion, some_names
+from kbroker.mirror.reports import loss_of_deletion, some_names
 from kbroker.mirror.selection import EXCLUDE_GROUP, KEEP_GROUP, REWIND_GROUP, option_for
+from kbroker.model import PartitionKey
 from kbroker.text.sizes import counted
 
 # If --rewind-group has the same effect as reset commands, a message lists the commands for at most this many partitions.
@@ -25,7 +26,7 @@ class Finding(NamedTuple):
     cases: Sequence[Case]
 
     @property
-    def place(self) -> Place:
+    def place(self) -> PartitionKey:
         """The first partition, which the message uses as its example."""
         return self.cases[0].place
 
@@ -261,7 +262,7 @@ def _topic_options(values: Iterable[str]) -> list[str]:
     return [word for each in values for word in ("--topic", each)]
 
 
-def _as_option(place: Place) -> str:
+def _as_option(place: PartitionKey) -> str:
     return f"{place[0]}:{place[1]}"
 
 

@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 from kbroker.client.admin import groups, share_offsets
 from kbroker.client.admin.group_kinds import DEAD, SHARE
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.producing.topic_writer import id_of
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import is_mirror_group
@@ -40,6 +39,7 @@ from kbroker.mirror.reports import FAILING, GroupReport
 from kbroker.mirror.selection import Selection
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.written_offsets import PREFIX, Written
+from kbroker.model import PartitionKey
 from kbroker.observe import logs
 from kbroker.protocol.messages.groups import ListedGroup
 from kbroker.seams import Clock
@@ -170,7 +170,7 @@ class GroupSync:
 
         return list(filter(None, await in_portions(apply, [each for each in judgements if each.chosen])))
 
-    async def uses(self, places: Collection[Place]) -> dict[str, Use]:
+    async def uses(self, places: Collection[PartitionKey]) -> dict[str, Use]:
         """Return the source's groups that have offsets or assignments in these partitions."""
         found_groups = await self._listed(Scope({}, {}), of_all_brokers=True)
         listed = [each.at_source for each in found_groups if each.at_source]
@@ -259,7 +259,9 @@ class GroupSync:
         is_excluded = not self._selection.has_group(group.name)
         return GroupFacts({}, {}, {}, choice=choice, is_share=group.is_share, is_excluded=is_excluded)
 
-    async def _finished_beyond(self, group: _Group, scope: Scope, places: Collection[Place]) -> set[Place]:
+    async def _finished_beyond(
+        self, group: _Group, scope: Scope, places: Collection[PartitionKey]
+    ) -> set[PartitionKey]:
         """Return the promoted partitions in which a share group has finished records beyond its start offset."""
         promoted = {place for place in places if place[0] in scope.promoted}
         if not (group.is_share and promoted):
@@ -345,7 +347,7 @@ class GroupSync:
         ids = await in_portions(lambda name: self._source.call(id_of, name), list(names))
         return ids == [scope.source_ids[name] for name in names]
 
-    async def _use(self, places: Collection[Place], group: ListedGroup) -> Use:
+    async def _use(self, places: Collection[PartitionKey], group: ListedGroup) -> Use:
         try:
             found = _within(await self._source.call(groups.committed, group.group_id), places)
             members = await self._assignments(group.group_id) if _may_have_members(group) else []
@@ -354,7 +356,7 @@ class GroupSync:
         is_assigned = any(place in places for each in members for place in each)
         return Use(found, bool(members and (found or is_assigned)))
 
-    async def _assignments(self, group: str) -> list[Collection[Place]]:
+    async def _assignments(self, group: str) -> list[Collection[PartitionKey]]:
         """Return the partitions of each member of a group at the source."""
         try:
             return [each.assigned for each in (await self._source.call(groups.describe_group, group)).members]
@@ -385,8 +387,8 @@ def _may_have_members(group: ListedGroup) -> bool:
 
 
 def _entries(
-    facts: GroupFacts, scope: Scope, kept: Offsets, stored: Mapping[Place, Written], now_ms: int
-) -> dict[Place, Written]:
+    facts: GroupFacts, scope: Scope, kept: Offsets, stored: Mapping[PartitionKey, Written], now_ms: int
+) -> dict[PartitionKey, Written]:
     """Return the `Written` entries that mark the offsets in `kept` as written by a mirror.
 
     Each entry also lists the mirror-written offset that it replaces, so it is valid before and after the commit.
@@ -405,5 +407,7 @@ def _entries(
     return entries
 
 
-def _within(found: Mapping[Place, groups.Committed], places: Collection[Place]) -> dict[Place, Offset]:
+def _within(
+    found: Mapping[PartitionKey, groups.Committed], places: Collection[PartitionKey]
+) -> dict[PartitionKey, Offset]:
     return {place: Offset(each.offset, each.metadata) for place, each in found.items() if place in places}

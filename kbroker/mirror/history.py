@@ -23,7 +23,6 @@ from typing import NamedTuple
 
 from kbroker.client.admin import groups
 from kbroker.client.admin.hidden_topics import can_hide_topics
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, is_mirror_group, state_of
 from kbroker.mirror import promotion_record
@@ -33,6 +32,7 @@ from kbroker.mirror.reports import some_names
 from kbroker.mirror.selection import REWIND_GROUP, Selection, option_for
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topics import Topic
+from kbroker.model import PartitionKey
 from kbroker.text.sizes import counted
 
 
@@ -53,7 +53,7 @@ class History(NamedTuple):
     # The topics that this command promotes (`opening`) and that were promoted before.
     reopened: Sequence[str]
     # Each group's offsets in the promoted topics that need a check for deleted output.
-    groups: Mapping[str, Mapping[Place, int]]
+    groups: Mapping[str, Mapping[PartitionKey, int]]
     errors: Sequence[SideError]  # errors that may have left `groups` incomplete
 
     def obstacles(self) -> list[str]:
@@ -126,7 +126,7 @@ async def warnings(target: Side, history: History, selection: Selection, way: Wa
     return found
 
 
-def _full_reset(target: Side, group: str, offsets: Mapping[Place, int]) -> str:
+def _full_reset(target: Side, group: str, offsets: Mapping[PartitionKey, int]) -> str:
     command = reset_to_beginning(target.cluster.commands, group, sorted({topic for topic, _ in offsets}))
     return (
         f"the group {group} will reread up to {counted(sum(offsets.values()), 'record')} and duplicate any "
@@ -136,7 +136,7 @@ def _full_reset(target: Side, group: str, offsets: Mapping[Place, int]) -> str:
 
 async def _groups_in(
     target: Side, topics: Collection[str]
-) -> tuple[dict[str, dict[Place, int]], list[SideError]]:
+) -> tuple[dict[str, dict[PartitionKey, int]], list[SideError]]:
     """Return all groups' offsets in these topics, and the errors of the brokers and groups that could not be read."""
     listed = [each.group_id for each in await target.call(groups.list_groups)]
     found, errors = {}, [SideError(target.name, each) for each in target.cluster.silent.values()]

@@ -9,12 +9,12 @@ from uuid import UUID
 import msgspec
 
 from kbroker.client.admin import groups
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.config.topic_state import MIRROR_OWN_GROUP
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.mirror.reports import Freshness
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topics import Topic
+from kbroker.model import PartitionKey
 
 GROUP = MIRROR_OWN_GROUP
 # The maximum number of offsets in one commit, because a commit becomes one batch of at most 1 MB.
@@ -39,7 +39,7 @@ class Note(msgspec.Struct, frozen=True, omit_defaults=True):
     problem: str = ""  # why the topic is not being copied (set only in partition 0)
 
 
-async def load(target: Side, copies: Iterable[Topic], index: int | None = None) -> dict[Place, Note]:
+async def load(target: Side, copies: Iterable[Topic], index: int | None = None) -> dict[PartitionKey, Note]:
     """Return the stored copy progress of all partitions of `copies`, or only of partition `index`.
 
     Progress that belongs to an earlier topic with the same name is ignored.
@@ -56,7 +56,7 @@ async def load(target: Side, copies: Iterable[Topic], index: int | None = None) 
     return {place: note for place, note in found.items() if note.copy_id == ids[place]}
 
 
-async def load_if_allowed(target: Side, copies: Iterable[Topic]) -> dict[Place, Note]:
+async def load_if_allowed(target: Side, copies: Iterable[Topic]) -> dict[PartitionKey, Note]:
     """Return the stored copy progress of `copies`, or an empty dict if the user is not authorized to read it."""
     try:
         return await load(target, copies)
@@ -66,7 +66,7 @@ async def load_if_allowed(target: Side, copies: Iterable[Topic]) -> dict[Place, 
         return {}
 
 
-def freshness(copy: Topic, notes: Mapping[Place, Note]) -> Freshness:
+def freshness(copy: Topic, notes: Mapping[PartitionKey, Note]) -> Freshness:
     """Return when the copy's slowest partition was last caught up, and when any partition was last fetched."""
     found = [notes[place] for place in copy.places if place in notes]
     return Freshness(
@@ -75,7 +75,7 @@ def freshness(copy: Topic, notes: Mapping[Place, Note]) -> Freshness:
     )
 
 
-async def save(target: Side, notes: Mapping[Place, Note]) -> None:
+async def save(target: Side, notes: Mapping[PartitionKey, Note]) -> None:
     places = list(notes)
     for at in range(0, len(places), NOTES_PER_REQUEST):
         some = places[at : at + NOTES_PER_REQUEST]
@@ -112,7 +112,7 @@ async def delete(target: Side, copies: Iterable[Topic]) -> None:
             raise
 
 
-async def delete_offsets(target: Side, group: str, places: Collection[Place]) -> None:
+async def delete_offsets(target: Side, group: str, places: Collection[PartitionKey]) -> None:
     """Delete a group's offsets in these partitions. Missing offsets and a missing group are ignored."""
     listed, errors = list(places), list[KafkaError | None]()
     try:

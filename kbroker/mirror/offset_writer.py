@@ -24,13 +24,13 @@ from typing import NamedTuple
 
 from kbroker.client.admin import groups
 from kbroker.client.admin.groups import Committed
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.errors import ErrorCode
 from kbroker.mirror import conditional, notes, written_offsets
 from kbroker.mirror.conditional import Changes, Outdated, Reading
 from kbroker.mirror.group_facts import Offset
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.written_offsets import PREFIX, Written
+from kbroker.model import PartitionKey
 from kbroker.observe import logs
 
 logger = logs.get_logger("mirror")
@@ -56,7 +56,7 @@ class OffsetWriter:
         self._target = target
         self._denied: set[str] = set()  # groups for which this user may not store `Written` entries
 
-    async def announce(self, group: AtTarget, entries: Mapping[Place, Written]) -> AtTarget:
+    async def announce(self, group: AtTarget, entries: Mapping[PartitionKey, Written]) -> AtTarget:
         """Record the offsets that are about to be written, and return `group` with the updated entries."""
         stored = {place: written_offsets.as_offset(each) for place, each in entries.items()}
         await self._save(group.name, group.entries, stored)
@@ -70,7 +70,7 @@ class OffsetWriter:
     async def confirm(self, group: AtTarget, changes: Changes) -> None:
         """Record in the group's `written_offsets` entries that `changes` have been written."""
         read, entries = group.entries, written_offsets.decoded(group.entries)
-        wanted: dict[Place, Offset | None] = {
+        wanted: dict[PartitionKey, Offset | None] = {
             place: None if each is None else written_offsets.as_offset(entries[place].confirmed())
             for place, each in changes.items()
             if place in entries

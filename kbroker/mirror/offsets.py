@@ -31,7 +31,8 @@ from kbroker.mirror import reports
 from kbroker.mirror.group_facts import Case, Choice, GroupFacts, Kind, Offset, Position, Scope, cases_of
 from kbroker.mirror.group_reasons import Finding
 from kbroker.mirror.promotion_record import Movement
-from kbroker.mirror.reports import GroupReport, Place
+from kbroker.mirror.reports import GroupReport
+from kbroker.model import PartitionKey
 
 
 class Verdict(Enum):
@@ -140,9 +141,9 @@ class Judgement(NamedTuple):
     report: GroupReport
     facts: GroupFacts
     # Offsets to write in topics that are not promoted yet. None deletes an offset.
-    changes: Mapping[Place, Offset | None] = {}
+    changes: Mapping[PartitionKey, Offset | None] = {}
     # Offsets to write in promoted topics because of --rewind-group or --keep-group.
-    chosen: Mapping[Place, Offset | None] = {}
+    chosen: Mapping[PartitionKey, Offset | None] = {}
     warnings: Sequence[str] = ()
     # Whether the group blocks the promotion because of a partition that is not being copied, so copying cannot help.
     is_final: bool = False

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from kbroker.client.admin import groups, share_offsets, topics_and_configs
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.tasks import each_result
 from kbroker.mirror.group_facts import Choice, GroupFacts, Kind, Outside, Scope, share_progress, share_start
@@ -23,6 +22,7 @@ from kbroker.mirror.reports import Extent, promoted_end
 from kbroker.mirror.selection import Selection
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topics import Topic
+from kbroker.model import PartitionKey
 
 
 class OutsideReader:
@@ -67,8 +67,8 @@ class OutsideReader:
         names = {name for name, _ in (*ours, *theirs)} & self._copies.keys() & self.history.records.keys()
         movement = movement_in({name: self.history.records[name] for name in names}, group, now)
         places = [at for at in {*ours, *theirs} if at not in scope.extents and at[0] not in self._refused]
-        starts: Mapping[Place, int] = {}
-        extents: dict[Place, Extent] = {}
+        starts: Mapping[PartitionKey, int] = {}
+        extents: dict[PartitionKey, Extent] = {}
         uncertain: dict[str, int] = {}
         if facts.choice is Choice.REWIND or movement is Movement.MOVED:
             promoted = {at for name in names for at in self._copies[name].places}
@@ -94,7 +94,7 @@ class OutsideReader:
         }
         return facts._replace(outside=outside, movement=movement)
 
-    async def _extents(self, copy: Topic) -> dict[Place, Extent]:
+    async def _extents(self, copy: Topic) -> dict[PartitionKey, Extent]:
         """Return the start and end offsets of a mirrored topic's partitions in both clusters.
 
         Here `source_end` is an offset below which both clusters are known to match.
@@ -121,7 +121,7 @@ class OutsideReader:
         }
 
 
-async def _share_positions(side: Side, group: str) -> tuple[dict[Place, int], dict[Place, int]]:
+async def _share_positions(side: Side, group: str) -> tuple[dict[PartitionKey, int], dict[PartitionKey, int]]:
     """Return a share group's start offsets, and also each start offset plus the records finished beyond it."""
     starts, progress = {}, {}
     if places := list(await side.call(groups.committed, group)):

@@ -20,7 +20,6 @@ from typing import NamedTuple
 
 from kbroker.client.admin import topics_and_configs
 from kbroker.client.admin.isolation import READ_COMMITTED
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.monitoring.open_transactions import producers_of
 from kbroker.client.tasks import all_of, in_portions
@@ -37,6 +36,7 @@ from kbroker.mirror.selection import Selection
 from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topic_sync import Survey, check_patterns, is_unsettled
 from kbroker.mirror.topics import ONE_TIME, Topic
+from kbroker.model import PartitionKey
 from kbroker.observe import logs
 from kbroker.protocol.messages.own import RESTORED_PRODUCER
 from kbroker.seams import Clock
@@ -203,7 +203,7 @@ async def copy_and_open(mirror: Mirror) -> Promotion:
     return opened._replace(topics=report.topics, groups=report.groups, problems=report.problems() + earlier)
 
 
-async def _catch_up(mirror: Mirror, survey: Survey, places: Sequence[Place]) -> None:
+async def _catch_up(mirror: Mirror, survey: Survey, places: Sequence[PartitionKey]) -> None:
     """Copy the remaining records and group offsets of these partitions. Raises Refused if the source is not idle."""
     source = mirror.topics.source
     ends = await source.offsets(places, topics_and_configs.LATEST)
@@ -328,7 +328,7 @@ def _groups_in_use(before: Mapping[str, Use], now: Mapping[str, Use]) -> list[st
     return uses
 
 
-async def _topics_in_use(source: Side, ends: Mapping[Place, int]) -> list[str]:
+async def _topics_in_use(source: Side, ends: Mapping[PartitionKey, int]) -> list[str]:
     uses, stable = [], await source.offsets(list(ends), topics_and_configs.LATEST, isolation=READ_COMMITTED)
     for (name, index), end in (await source.offsets(list(ends), topics_and_configs.LATEST)).items():
         if end != ends[name, index]:
@@ -342,7 +342,7 @@ async def _topics_in_use(source: Side, ends: Mapping[Place, int]) -> list[str]:
     return uses
 
 
-async def _open_in(target: Side, places: Sequence[Place]) -> list[Torn]:
+async def _open_in(target: Side, places: Sequence[PartitionKey]) -> list[Torn]:
     return sorted(
         Torn(each.producer_id & ~RESTORED_PRODUCER, *place, each.current_txn_start_offset)
         for place, producers in (await target.call(producers_of, places)).items()

@@ -31,8 +31,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kbroker.config.topic_state import MIRROR_GROUPS
-
-Place = tuple[str, int]
+from kbroker.model import PartitionKey
 
 # Limits on the number of groups in one topic's `Record` and on the size of its `unchecked` patterns, because a config has
 # at most 32,767 bytes. Groups beyond these limits are not checked.
@@ -59,7 +58,7 @@ class AtSource:
     `is_complete` means that the offsets also cover the topics that the command does not select.
     """
 
-    def __init__(self, offsets: Mapping[Place, int], *, is_complete: bool = False) -> None:
+    def __init__(self, offsets: Mapping[PartitionKey, int], *, is_complete: bool = False) -> None:
         self.offsets = offsets
         self.is_complete = is_complete
 

@@ -16,9 +16,8 @@ from typing import NamedTuple
 from kbroker.config.topic_state import TopicState
 from kbroker.mirror.selection import EXCLUDE_GROUP, KEEP_GROUP, REWIND_GROUP, option_for
 from kbroker.mirror.topics import COPY_ANEW, NEW, Action, Topic, Verdict
+from kbroker.model import PartitionKey
 from kbroker.text.sizes import counted
-
-Place = tuple[str, int]
 
 # The states of groups.
 COPIED, BEHIND, AHEAD, IN_USE, SKIPPING = "copied", "behind", "ahead", "in-use", "skipping"
@@ -73,7 +72,7 @@ class TopicFacts(NamedTuple):
     verdict: Verdict
     original: Topic | None
     copy: Topic | None
-    extents: Mapping[Place, Extent]  # may include the partitions of other topics
+    extents: Mapping[PartitionKey, Extent]  # may include the partitions of other topics
     freshness: Freshness = Freshness()
     difference: str = ""  # describes a mismatch between a partition's last batches in the two clusters
     error: str = ""  # an error from reading or copying the topic's records
@@ -258,7 +257,7 @@ def with_loss(advice: str, count: int | None) -> str:
     return f"{advice}. Deleting it loses up to {counted(count, 'record')} stored only on the target"
 
 
-def own_records(topic: Topic, extents: Mapping[Place, Extent], *, matches_source: bool) -> int | None:
+def own_records(topic: Topic, extents: Mapping[PartitionKey, Extent], *, matches_source: bool) -> int | None:
     """Return an upper bound on the number of records that exist only in the target cluster.
 
     With `matches_source`, these are the records below the source's log start offset and those written after the promotion.

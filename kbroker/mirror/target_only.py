@@ -13,7 +13,6 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from kbroker.client.admin import groups
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.monitoring.open_transactions import producers_of
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import TopicState, is_mirror_group, mirror_mark
@@ -25,6 +24,7 @@ from kbroker.mirror.side import Side, SideError
 from kbroker.mirror.topic_sync import check_patterns
 from kbroker.mirror.topics import Topic, stop_reason
 from kbroker.mirror.written_offsets import PREFIX, Written
+from kbroker.model import PartitionKey
 from kbroker.seams import Clock
 
 
@@ -69,7 +69,7 @@ async def report(target: Side, topics: Sequence[Topic], selection: Selection, no
 
 
 def group_report(
-    group: str, entries: Mapping[Place, Written], copies: Mapping[str, Copied], now_ms: int
+    group: str, entries: Mapping[PartitionKey, Written], copies: Mapping[str, Copied], now_ms: int
 ) -> GroupReport:
     """Report whether a group may lose or duplicate output, by comparing when its offsets and the topics were copied."""
     if not entries:
@@ -102,7 +102,7 @@ def group_report(
     return GroupReport(group, UNKNOWN, "; ".join(costs), max(0, now_ms - read_ms) // 1000, ahead_of, behind)
 
 
-def _topic_report(topic: Topic, stored: Mapping[Place, Note], now_ms: int) -> TopicReport:
+def _topic_report(topic: Topic, stored: Mapping[PartitionKey, Note], now_ms: int) -> TopicReport:
     state, freshness = topic.mark.state, notes.freshness(topic, stored)
     found = [stored[place] for place in topic.places if place in stored]
     if state is TopicState.FOLLOWING:

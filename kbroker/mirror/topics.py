@@ -19,7 +19,7 @@ from kbroker.config.topic_state import (
     state_of,
 )
 from kbroker.config.topics import RETENTION_CONFIGS, TOPIC_OPTIONS
-from kbroker.model import same_cluster_id, uuid_text
+from kbroker.model import PartitionKey, same_cluster_id, uuid_text
 
 # The value of `MirrorMark.detail` for a topic that `mirror copy` fills. That command promotes only topics with this value.
 ONE_TIME = "once"
@@ -51,7 +51,7 @@ class Topic:
     is_unread: bool = False
 
     @cached_property
-    def places(self) -> Sequence[tuple[str, int]]:
+    def places(self) -> Sequence[PartitionKey]:
         """The topic's partitions, as (topic name, index) pairs."""
         return [(self.name, index) for index in range(self.partitions)]
 

@@ -18,12 +18,12 @@ from msgspec.structs import replace
 
 from kbroker.client.admin import groups
 from kbroker.client.admin.groups import Committed
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.tasks import in_portions
 from kbroker.config.topic_state import is_mirror_group
 from kbroker.mirror import notes
 from kbroker.mirror.group_facts import Offset
 from kbroker.mirror.side import Side, SideError
+from kbroker.model import PartitionKey
 from kbroker.observe import logs
 
 logger = logs.get_logger("mirror")
@@ -88,7 +88,7 @@ def as_offset(entry: Written) -> Offset:
     return Offset(entry.offset, msgspec.json.encode(entry).decode())
 
 
-def decoded(stored: Mapping[Place, Committed]) -> dict[Place, Written]:
+def decoded(stored: Mapping[PartitionKey, Committed]) -> dict[PartitionKey, Written]:
     """Decode the `Written` entries from a reserved group's committed offsets."""
     entries = {}
     for place, each in stored.items():
@@ -97,7 +97,7 @@ def decoded(stored: Mapping[Place, Committed]) -> dict[Place, Written]:
     return entries
 
 
-async def load(target: Side, group: str) -> dict[Place, Written]:
+async def load(target: Side, group: str) -> dict[PartitionKey, Written]:
     """Return the `Written` entries of a group by partition, which list the offsets that mirrors have committed for it."""
     return decoded(await target.call(groups.committed, PREFIX + group))
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 import time
 from collections import ChainMap
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tests.released import contents as read
-from tests.released.contents import EARLIEST, LATEST, METADATA, Place
+from tests.released.contents import EARLIEST, LATEST, METADATA
 from tests.released.wire import LIMIT_S, Wire, records_in
+
+if TYPE_CHECKING:
+    from kbroker.model import PartitionKey
 
 DESCRIBE_ACLS, DESCRIBE_USERS = 29, 50
 ANY = 1  # in a filter of ACLs
@@ -32,7 +35,7 @@ def retried(read_once: Callable[[], Any]) -> Any:
         time.sleep(0.1)
 
 
-def partitions(wire: Wire) -> dict[Place, Any]:
+def partitions(wire: Wire) -> dict[PartitionKey, Any]:
     """Return the metadata of each partition."""
     topics = wire.ask(METADATA, 12, topics=None).topics
     return {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
@@ -103,7 +106,7 @@ def _acls(wire: Wire) -> list[tuple[Any, ...]]:
     )
 
 
-def _of_partition(wires: Sequence[Wire], place: Place, view: Any) -> dict[str, Any]:
+def _of_partition(wires: Sequence[Wire], place: PartitionKey, view: Any) -> dict[str, Any]:
     leader = wires[view.leader_id]
     start, end = (read.offset_at(leader, place, which)[0] for which in (EARLIEST, LATEST))
     stored = list(read.batches(leader, place, start, end))

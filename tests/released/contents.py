@@ -5,11 +5,13 @@ from __future__ import annotations
 import hashlib
 import time
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tests.released.wire import DefaultRecordBatch, MemoryRecords, Wire, records_in
 
-Place = tuple[str, int]  # topic and partition
+if TYPE_CHECKING:
+    from kbroker.model import PartitionKey
+
 
 FETCH, LIST_OFFSETS, METADATA, OFFSET_FETCH = 1, 2, 3, 9
 DESCRIBE_GROUPS, LIST_GROUPS, OFFSET_FOR_LEADER_EPOCH = 15, 16, 23
@@ -57,11 +59,11 @@ def contents(wire: Wire) -> dict[str, Any]:
     }
 
 
-def name_of(place: Place) -> str:
+def name_of(place: PartitionKey) -> str:
     return f"{place[0]}:{place[1]}"
 
 
-def offset_at(wire: Wire, place: Place, timestamp: int) -> tuple[int, int]:
+def offset_at(wire: Wire, place: PartitionKey, timestamp: int) -> tuple[int, int]:
     """Offset and timestamp that ListOffsets answers."""
     topic, partition = place
     asked = [{"partition_index": partition, "timestamp": timestamp}]
@@ -70,12 +72,12 @@ def offset_at(wire: Wire, place: Place, timestamp: int) -> tuple[int, int]:
     return answer.offset, answer.timestamp
 
 
-def found_by_time(wire: Wire, place: Place) -> list[int] | None:
+def found_by_time(wire: Wire, place: PartitionKey) -> list[int] | None:
     offset, timestamp = offset_at(wire, place, LOOKED_UP_MS)
     return None if offset < 0 else [offset, timestamp]
 
 
-def end_of_epoch(wire: Wire, place: Place, epoch: int) -> int:
+def end_of_epoch(wire: Wire, place: PartitionKey, epoch: int) -> int:
     """Offset where a leader's epoch ended."""
     topic, partition = place
     asked = [{"partition": partition, "leader_epoch": epoch}]
@@ -85,7 +87,7 @@ def end_of_epoch(wire: Wire, place: Place, epoch: int) -> int:
     return found.end_offset
 
 
-def batches(wire: Wire, place: Place, start: int, end: int) -> Iterator[DefaultRecordBatch]:
+def batches(wire: Wire, place: PartitionKey, start: int, end: int) -> Iterator[DefaultRecordBatch]:
     """The batches that hold records from `start` to `end`."""
     topic, partition = place
     while start < end:
@@ -131,7 +133,7 @@ def _headers(record: Any) -> list[list[str | None]]:
     return [[name, text_of(value)] for name, value in record.headers]
 
 
-def producers_of(found: dict[Place, list[DefaultRecordBatch]]) -> list[dict[str, Any]]:
+def producers_of(found: dict[PartitionKey, list[DefaultRecordBatch]]) -> list[dict[str, Any]]:
     """The last batch of the producers that a broker still knows: what it must recognise when it comes again."""
     return [
         {

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tests.released import contents as read
 from tests.released.cluster_contents import partitions
-from tests.released.contents import FETCH, FETCH_BYTES, LATEST, LIST_GROUPS, OFFSET_FETCH, Place
+from tests.released.contents import FETCH, FETCH_BYTES, LATEST, LIST_GROUPS, OFFSET_FETCH
 from tests.released.wire import MemoryRecords, Wire
+
+if TYPE_CHECKING:
+    from kbroker.model import PartitionKey
 
 FIND_COORDINATOR, DESCRIBE_TRANSACTIONS, LIST_TRANSACTIONS = 10, 65, 66
 CONSUMER_GROUP_DESCRIBE, SHARE_GROUP_DESCRIBE, DESCRIBE_SHARE_GROUP_OFFSETS = 69, 77, 90
@@ -25,7 +28,7 @@ def coordinator_of(wires: Sequence[Wire], key: str, kind: int = GROUP) -> Wire:
     return wires[checked(found).node_id]
 
 
-def leader_of(wires: Sequence[Wire], place: Place) -> Wire:
+def leader_of(wires: Sequence[Wire], place: PartitionKey) -> Wire:
     leader = partitions(wires[0])[place].leader_id
     assert leader >= 0, f"no leader: {place}"
     return wires[leader]
@@ -80,7 +83,7 @@ def _committed_batches(leader: Wire, topic: str, partition: int) -> Iterator[Any
             return
 
 
-def committed_offsets(wires: Sequence[Wire], group: str) -> dict[Place, int]:
+def committed_offsets(wires: Sequence[Wire], group: str) -> dict[PartitionKey, int]:
     asked = [{"group_id": group, "topics": None}]
     (found,) = coordinator_of(wires, group).ask(OFFSET_FETCH, 8, groups=asked).groups
     return {
@@ -122,14 +125,14 @@ def _group(wires: Sequence[Wire], coordinator: Wire, name: str, kind: str) -> di
     }
 
 
-def _progress(wires: Sequence[Wire], group: str) -> dict[Place, tuple[int, int]]:
+def _progress(wires: Sequence[Wire], group: str) -> dict[PartitionKey, tuple[int, int]]:
     return {
         place: (offset, read.offset_at(leader_of(wires, place), place, LATEST)[0] - offset)
         for place, offset in committed_offsets(wires, group).items()
     }
 
 
-def _share_progress(coordinator: Wire, group: str) -> dict[Place, tuple[int, int]]:
+def _share_progress(coordinator: Wire, group: str) -> dict[PartitionKey, tuple[int, int]]:
     asked = [{"group_id": group, "topics": None}]
     (found,) = coordinator.ask(DESCRIBE_SHARE_GROUP_OFFSETS, 1, groups=asked).groups
     return {

@@ -45,12 +45,12 @@ from kbroker.text.sizes import counted
 if TYPE_CHECKING:
     from kbroker.client.admin.group_kinds import Description
     from kbroker.client.admin.share_retries import Retries
-    from kbroker.client.admin.topics_and_configs import Place
     from kbroker.client.cluster import Cluster
     from kbroker.client.progress.dead_letters import DeadLetters
     from kbroker.client.progress.group_status import GroupStatus
     from kbroker.client.progress.group_watch import GroupWatch
     from kbroker.client.progress.unread import Budget
+    from kbroker.model import PartitionKey
     from kbroker.protocol.messages.own import PartitionExpiredLocks, WaitingRetries
 
 WATCH_SECONDS = 2.0
@@ -133,7 +133,7 @@ class _Observation(NamedTuple):
     described: Description
     rows: list[Progress]
     group_status: GroupStatus | None
-    held: dict[Place, Hold]
+    held: dict[PartitionKey, Hold]
     letters: DeadLetters | None
     retries: Sequence[WaitingRetries]
     expired: Sequence[PartitionExpiredLocks]

@@ -33,9 +33,9 @@ from kbroker.client.progress.resets import (
 )
 
 if TYPE_CHECKING:
-    from kbroker.client.admin.topics_and_configs import Place
     from kbroker.client.cluster import Cluster
     from kbroker.client.progress.reset_outcomes import Outcome
+    from kbroker.model import PartitionKey
 
 _UNCOMMITTED = {"beginning": BEGINNING, "end": END}
 _TOPIC = Column("topic", "topic", "The topic's name.")
@@ -239,7 +239,7 @@ def _report_outcome(session: Session, group: str, plan: Reset, outcome: Outcome)
         raise Failure(printable(outcome.summary))
 
 
-def notices_of_moved_offsets(asked: dict[Place, int], new: dict[Place, int]) -> list[str]:
+def notices_of_moved_offsets(asked: dict[PartitionKey, int], new: dict[PartitionKey, int]) -> list[str]:
     """Return a notice for each requested offset that is out of range, stating the offset that is used instead."""
     return [
         f"{topic}-{partition}: offset {offset} is "
@@ -250,9 +250,9 @@ def notices_of_moved_offsets(asked: dict[Place, int], new: dict[Place, int]) -> 
     ]
 
 
-async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> list[Place]:
+async def requested_partitions(cluster: Cluster, topics: tuple[str, ...]) -> list[PartitionKey]:
     """Return the partitions selected by arguments of the form TOPIC or TOPIC:0,1."""
-    found: set[Place] = set()
+    found: set[PartitionKey] = set()
     words = [word.partition(":") for word in topics]
     described = {each.name: each for each in await cluster.topics(name for name, _, _ in words)}
     for name, colon, listed in words:
@@ -315,6 +315,6 @@ async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) 
         raise Failure(printable("; ".join(sorted(refusals))))
 
 
-def _place_fields(place: Place) -> dict[str, Any]:
+def _place_fields(place: PartitionKey) -> dict[str, Any]:
     topic, partition = place
     return {"topic": topic, "partition": partition}

@@ -25,10 +25,10 @@ from kbroker.cli.kafka_tools.formatter import DEFAULTS, Formatter
 from kbroker.cli.records.reading import Reader, follow, read_as_member, record_output
 from kbroker.client.admin.isolation import LEVELS
 from kbroker.client.admin.positions import BEGINNING, END, Position
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.tasks import until_one_ends
 from kbroker.errors import KafkaError
+from kbroker.model import PartitionKey
 
 STARTS = {"earliest": BEGINNING, "latest": END}
 FORMATTERS = (
@@ -155,7 +155,7 @@ async def _read(reader: Reader, flags: Namespace, start: Position, *, create: bo
         await follow(reader, chosen, start)
 
 
-async def _partitions(cluster: Cluster, flags: Namespace, *, create: bool) -> list[Place]:
+async def _partitions(cluster: Cluster, flags: Namespace, *, create: bool) -> list[PartitionKey]:
     """Return the partitions of the topics to read, or an empty list if no matching topic exists yet."""
     if flags.include is not None:
         topics = (await cluster.metadata(None)).topics

@@ -8,8 +8,8 @@ from typing import BinaryIO
 from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.flags import choose, is_true, with_defaults
 from kbroker.cli.records.sinks import shown
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.consuming.batches import body_of, records_of
+from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
 
 _PACKAGE = "org.apache.kafka.common.serialization."
@@ -43,18 +43,18 @@ class Formatter:
             for part in _PARTS
         }
 
-    def batch(self, place: Place, batch: RecordBatch) -> None:
+    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
         """Print all records of a batch."""
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Print only `records`, which must belong to `batch`."""
         between, end = self._marks["key.separator"], self._marks["line.separator"]
         for record in records:
             if fields := list(self._fields(place, batch, record)):
                 self._out.write(between.join(fields) + end)
 
-    def _fields(self, place: Place, batch: RecordBatch, record: Record) -> Iterator[bytes]:
+    def _fields(self, place: PartitionKey, batch: RecordBatch, record: Record) -> Iterator[bytes]:
         if "print.timestamp" in self._enabled:
             yield (b"LogAppendTime:%d" if batch.is_log_append_time else b"CreateTime:%d") % record.timestamp
         if "print.partition" in self._enabled:

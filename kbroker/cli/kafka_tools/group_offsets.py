@@ -20,11 +20,11 @@ from kbroker.cli.records.sources import now_ms
 from kbroker.cli.terminal.output import printable
 from kbroker.client.admin import groups, position_text
 from kbroker.client.admin.positions import BEGINNING, END, Position, offsets_of, within_logs
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.progress.resets import NothingCommitted, obstacle_to_reset, shifted
 from kbroker.client.tasks import each_result
 from kbroker.config.text import decode_text
+from kbroker.model import PartitionKey
 
 TARGETS = (
     "--to-earliest",
@@ -39,7 +39,7 @@ TARGETS = (
 RESET_COLUMNS = {"GROUP": 15, "TOPIC": 15, "PARTITION": 10, "NEW-OFFSET": 0}
 DELETE_COLUMNS = {"TOPIC": 15, "PARTITION": 10, "STATUS": 15}
 
-Store = Callable[[Cluster, str, Mapping[Place, int]], Awaitable[None]]
+Store = Callable[[Cluster, str, Mapping[PartitionKey, int]], Awaitable[None]]
 
 
 def declare(parser: Parser) -> None:
@@ -92,13 +92,13 @@ def _duration(text: str) -> Position:
     raise ArgumentTypeError(f"{text!r} is not a valid duration. Expected a value such as PT1H30M")
 
 
-def _read_plan(path: str) -> dict[str | None, dict[Place, int]]:
+def _read_plan(path: str) -> dict[str | None, dict[PartitionKey, int]]:
     """Return the offsets in a --from-file CSV file, keyed by group. Lines without a group are under the key None."""
     try:
         rows = list(csv.reader(decode_text(read_file(Path(path), "--from-file")).splitlines()))
     except (ValueError, csv.Error) as error:
         raise ArgumentTypeError(f"{path} cannot be read as CSV: {error}") from None
-    plan: dict[str | None, dict[Place, int]] = {}
+    plan: dict[str | None, dict[PartitionKey, int]] = {}
     for line, row in enumerate(rows, 1):
         cells = [cell.strip() for cell in row]
         if not any(cells):
@@ -125,7 +125,7 @@ async def reset(cluster: Cluster, flags: Namespace, store: Store = groups.commit
     """Print the new offsets of each group. With --execute, also save them by calling `store`."""
     names = sorted(set(flags.group))
 
-    async def plan(group: str) -> dict[Place, int] | str:
+    async def plan(group: str) -> dict[PartitionKey, int] | str:
         return await obstacle_to_reset(cluster, group) or await _new_offsets(cluster, group, flags)
 
     planned = {}
@@ -159,7 +159,7 @@ def _print_offsets(flags: Namespace, rows: list[tuple[str, str, int, int]]) -> N
         print_table(RESET_COLUMNS, [dict(zip(RESET_COLUMNS, row, strict=True)) for row in rows])
 
 
-async def _new_offsets(cluster: Cluster, group: str, flags: Namespace) -> dict[Place, int]:
+async def _new_offsets(cluster: Cluster, group: str, flags: Namespace) -> dict[PartitionKey, int]:
     if flags.from_file is not None:
         planned = flags.from_file.get(None, {}) | flags.from_file.get(group, {})
         if not planned:
@@ -179,7 +179,9 @@ async def _new_offsets(cluster: Cluster, group: str, flags: Namespace) -> dict[P
     return {place: current.get(place, found[place]) for place in places} if flags.to_current else found
 
 
-async def _within_logs_with_notices(cluster: Cluster, asked: dict[Place, int]) -> dict[Place, int]:
+async def _within_logs_with_notices(
+    cluster: Cluster, asked: dict[PartitionKey, int]
+) -> dict[PartitionKey, int]:
     offsets = await within_logs(cluster, asked)
     for notice in notices_of_moved_offsets(asked, offsets):
         warn(notice)

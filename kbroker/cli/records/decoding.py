@@ -15,13 +15,13 @@ import click
 from kbroker.cli.advice.fixes import say
 from kbroker.cli.records.sinks import Json, Sink
 from kbroker.cli.terminal.output import printable
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.consuming.consumer import name_of
 from kbroker.client.decoding import plain
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.names import AUTO
 from kbroker.client.decoding.records import RecordDecoder
+from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class Decoding:
         self._catalog = catalog
         self._notices, self._has_hinted = 0, False
 
-    async def write(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
+    async def write(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Decode records, and pass all of them to the sink before returning."""
         # Each batch gets a new lookup, so that a schema that could not be fetched can be requested again.
         schemas = self._catalog.lookup(say) if self._catalog else None
@@ -84,7 +84,7 @@ class Decoding:
         return key, None if self._value_as is None else decoder.value(record)
 
     def _write_json(
-        self, sink: Json, place: Place, record: Record, key: Decoded | None, value: Decoded | None
+        self, sink: Json, place: PartitionKey, record: Record, key: Decoded | None, value: Decoded | None
     ) -> None:
         key_text, value_text, has_registry = record.key, record.value, self._catalog is not None
         fields: dict[str, object] = {}
@@ -95,7 +95,7 @@ class Decoding:
             fields.update(described)
         sink.one(place, Record(record.offset, record.timestamp, key_text, value_text, record.headers), fields)
 
-    def _report(self, place: Place, record: Record, name: str, decoded: Decoded) -> None:
+    def _report(self, place: PartitionKey, record: Record, name: str, decoded: Decoded) -> None:
         reason = decoded.reason
         if self._catalog is None and decoded.form is Form.HEX and not self._has_hinted and decoded.is_framed:
             self._has_hinted = True

@@ -6,10 +6,10 @@ import os
 import re
 from collections.abc import Callable
 
-from kbroker.client.admin.topics_and_configs import Place
+from kbroker.model import PartitionKey
 from kbroker.protocol.record import Record, name_bytes
 
-Part = Callable[[Place, Record], bytes]
+Part = Callable[[PartitionKey, Record], bytes]
 
 # Tokens that print data from producers. Control characters in that data are escaped on a terminal.
 DATA: dict[str, Part] = {

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.consumer import name_of
 from kbroker.client.monitoring.health import some
 from kbroker.client.monitoring.open_transactions import Hold, Status
+from kbroker.model import PartitionKey
 
 
-def held_text(cluster: Cluster, held: Mapping[Place, Hold]) -> str:
+def held_text(cluster: Cluster, held: Mapping[PartitionKey, Hold]) -> str:
     """Return a message that names each transaction with the offsets at which it stopped the reading, and what to do."""
     places: dict[str, list[str]] = defaultdict(list)
     for place, hold in sorted(held.items()):

@@ -23,7 +23,7 @@ from kbroker.client.admin import groups
 from kbroker.client.admin.isolation import LEVELS, READ_COMMITTED
 from kbroker.client.admin.position_text import mistaken_end
 from kbroker.client.admin.positions import BEGINNING, END, Position, offsets_of
-from kbroker.client.admin.topics_and_configs import LATEST, Place, known_offsets
+from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.batches import Damaged, body_of, records_and_damage
 from kbroker.client.consuming.consumer import Chunk, Consumer, Gap, name_of, unreadable_text
@@ -31,6 +31,7 @@ from kbroker.client.consuming.damage import Withheld
 from kbroker.client.consuming.membership import Member, Rebalance
 from kbroker.client.errors import ClientError
 from kbroker.client.tasks import all_of, until_one_ends
+from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
 from kbroker.text.sizes import counted
 
@@ -85,22 +86,24 @@ class Reader:
             (["--isolation", name] for name, level in LEVELS.items() if level == isolation), []
         )
         # The partitions that open transactions kept from being read to their end.
-        self.held: dict[Place, Hold] = {}
+        self.held: dict[PartitionKey, Hold] = {}
         # The number of records still to write, or None for no limit.
         self.left = max_records
         # The next offset to read in each partition. A group member commits these offsets.
-        self.written: dict[Place, int] = {}
+        self.written: dict[PartitionKey, int] = {}
         self._sink, self._decoding, self._search = sink, decoding, search
         self.records = 0  # the number of records written so far
         self._bytes = 0
         # Hide the progress line if stdout is a terminal, because the records would garble it.
         self._progress = Progress("reading", wanted=progress and not sys.stdout.isatty())
 
-    async def offsets_of(self, places: list[Place], where: Position) -> dict[Place, int]:
+    async def offsets_of(self, places: list[PartitionKey], where: Position) -> dict[PartitionKey, int]:
         """Return the offset of a position in each partition, as this reader's isolation level sees it."""
         return await offsets_of(self.cluster, places, where, isolation=self._isolation)
 
-    async def read_stored(self, starts: Mapping[Place, int], ends: Mapping[Place, int]) -> dict[Place, int]:
+    async def read_stored(
+        self, starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]
+    ) -> dict[PartitionKey, int]:
         """Read as far as possible without waiting, and return each partition's stop offset for `read_held`.
 
         `ends` has the high watermarks. A partition stops at its end, or at the --until position if that is earlier.
@@ -113,7 +116,7 @@ class Reader:
         await self.read(starts, {place: min(stop, readable[place]) for place, stop in stops.items()})
         return stops
 
-    async def read_held(self, stops: Mapping[Place, int]) -> None:
+    async def read_held(self, stops: Mapping[PartitionKey, int]) -> None:
         """Read up to `stops` as open transactions end, for at most TRANSACTION_SECONDS_MAX. Then set `held`."""
         now = asyncio.get_running_loop().time
         began, is_announced = now(), not sys.stderr.isatty()
@@ -133,22 +136,22 @@ class Reader:
                 for place in self._unread(stops)
             }
 
-    def _unread(self, stops: Mapping[Place, int]) -> dict[Place, int]:
+    def _unread(self, stops: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
         return {place: stop for place, stop in stops.items() if self.left != 0 and self.written[place] < stop}
 
-    async def _read_released(self, stops: Mapping[Place, int]) -> None:
+    async def _read_released(self, stops: Mapping[PartitionKey, int]) -> None:
         readable = await self.offsets_of(list(stops), END)
         await self.read(
             {place: self.written[place] for place in stops},
             {place: min(stop, readable[place]) for place, stop in stops.items()},
         )
 
-    async def read(self, starts: Mapping[Place, int], ends: Mapping[Place, int] | None) -> None:
+    async def read(self, starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int] | None) -> None:
         """Read from the offsets in `starts` up to those in `ends`, or indefinitely if `ends` is None."""
         open_places = {place for place in starts if ends is None or starts[place] < ends[place]}
         self.written.update(starts)
 
-        def fail_unless_past_end(place: Place, offset: int, damage: Withheld | None) -> None:
+        def fail_unless_past_end(place: PartitionKey, offset: int, damage: Withheld | None) -> None:
             if ends is None or offset < ends[place]:
                 raise ClientError(
                     unreadable_text(place, offset) if damage is None else self._damage_text(place, damage)
@@ -241,7 +244,7 @@ class Reader:
         if damage is not None and self.left != 0:
             raise ClientError(self._damage_text(chunk.place, damage, batch))
 
-    def _damage_text(self, place: Place, damage: Damaged, batch: RecordBatch | None = None) -> str:
+    def _damage_text(self, place: PartitionKey, damage: Damaged, batch: RecordBatch | None = None) -> str:
         """Return the message for damage, with the commands that skip it. `batch` is None if the broker withholds it."""
         (topic, partition), after = place, damage.offsets.stop
         resuming = self.cluster.commands.line(
@@ -299,14 +302,14 @@ def report_gap(gap: Gap) -> None:
     )
 
 
-async def check_until(cluster: Cluster, places: list[Place], until: Position) -> None:
+async def check_until(cluster: Cluster, places: list[PartitionKey], until: Position) -> None:
     """Reject an --until offset that is beyond the end and looks like a timestamp, because it would exclude nothing."""
     ends = await known_offsets(cluster, places, LATEST) if until.offset else {}
     if ends and (words := mistaken_end(until, max(ends.values()))):
         raise click.BadParameter(words, param_hint="--until")
 
 
-async def read_to_ends(reader: Reader, chosen: list[Place], where: Position) -> None:
+async def read_to_ends(reader: Reader, chosen: list[PartitionKey], where: Position) -> None:
     """Read the partitions up to their end offsets, leaving unavailable ones for last because they may fail."""
     answering = await known_offsets(reader.cluster, chosen, LATEST)
     starts = await _offsets_at(reader, [each for each in chosen if each in answering], where)
@@ -318,7 +321,7 @@ async def read_to_ends(reader: Reader, chosen: list[Place], where: Position) -> 
     await reader.read_held(stops)
 
 
-async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
+async def follow(reader: Reader, chosen: list[PartitionKey], where: Position) -> None:
     """Read the partitions indefinitely. An unavailable partition is added as soon as its leader responds."""
     answering = list(await known_offsets(reader.cluster, chosen, LATEST)) or chosen
     starts = await _offsets_at(reader, sorted(answering), where)
@@ -335,7 +338,7 @@ async def follow(reader: Reader, chosen: list[Place], where: Position) -> None:
     await reader.read(starts, None)
 
 
-async def _until_some_answer(cluster: Cluster, places: list[Place]) -> list[Place]:
+async def _until_some_answer(cluster: Cluster, places: list[PartitionKey]) -> list[PartitionKey]:
     while True:
         await asyncio.sleep(ASK_AGAIN_SECONDS)
         cluster.forget_silence()
@@ -343,11 +346,11 @@ async def _until_some_answer(cluster: Cluster, places: list[Place]) -> list[Plac
             return list(found)
 
 
-def _report_waiting(places: list[Place]) -> None:
+def _report_waiting(places: list[PartitionKey]) -> None:
     click.echo(f"waiting for {', '.join(map(name_of, places))}: no leader is responding", err=True)
 
 
-async def _offsets_at(reader: Reader, places: list[Place], where: Position) -> dict[Place, int]:
+async def _offsets_at(reader: Reader, places: list[PartitionKey], where: Position) -> dict[PartitionKey, int]:
     """Return the offset of `where` in each partition, and print a notice if it is beyond the end of all of them."""
     offsets = await reader.offsets_of(places, where)
     words = positions.beyond(where, offsets)
@@ -378,14 +381,17 @@ async def read_as_member(
             return
 
 
-async def _committed(cluster: Cluster, group: str, assignment: list[Place]) -> dict[Place, int]:
+async def _committed(cluster: Cluster, group: str, assignment: list[PartitionKey]) -> dict[PartitionKey, int]:
     known = await groups.committed(cluster, group, assignment) if assignment else {}
     return {place: each.offset for place, each in known.items()}
 
 
 async def _starts(
-    reader: Reader, assignment: list[Place], committed: Mapping[Place, int], where: Position | None
-) -> dict[Place, int]:
+    reader: Reader,
+    assignment: list[PartitionKey],
+    committed: Mapping[PartitionKey, int],
+    where: Position | None,
+) -> dict[PartitionKey, int]:
     """Return each partition's start: the group's committed offset or, if there is none, the position given by --from."""
     new = [place for place in assignment if place not in committed]
     begin = await _offsets_at(reader, new, where or BEGINNING) if new else {}
@@ -395,9 +401,9 @@ async def _starts(
 async def _read_generation(
     reader: Reader,
     member: Member,
-    starts: dict[Place, int],
-    ends: dict[Place, int] | None,
-    committed: dict[Place, int],
+    starts: dict[PartitionKey, int],
+    ends: dict[PartitionKey, int] | None,
+    committed: dict[PartitionKey, int],
 ) -> None:
     """Read the assignment of one group generation until a stop condition is met. Raises Rebalance if the group rebalances.
 

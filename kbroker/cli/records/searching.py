@@ -10,12 +10,12 @@ import click
 
 from kbroker.cli.advice.fixes import say
 from kbroker.cli.terminal.output import printable
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.consuming.consumer import name_of
 from kbroker.client.decoding.names import AUTO
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.search.batch_filter import Criteria, Search
+from kbroker.model import PartitionKey
 from kbroker.protocol.record import Record
 from kbroker.text.sizes import counted
 
@@ -38,7 +38,7 @@ def searching(
         schemas = catalog.lookup(say, is_strict=True) if catalog else None
         return RecordDecoder(topic, key_as=key_as or AUTO, value_as=value_as or AUTO, schemas=schemas)
 
-    def on_unjudged(place: Place, record: Record) -> None:
+    def on_unjudged(place: PartitionKey, record: Record) -> None:
         nonlocal unjudged
         unjudged += 1
         if unjudged == 1:

@@ -12,19 +12,19 @@ import msgspec
 
 from kbroker.cli.records.formats import parse_format
 from kbroker.cli.terminal.output import json_text, printable
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.consuming.batches import body_of, records_of, values_of
 from kbroker.client.consuming.record_json import document
+from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
 
 
 class Sink(Protocol):
     """Writes consumed records in one output format."""
 
-    def batch(self, place: Place, batch: RecordBatch) -> None:
+    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
         """Write all records of a batch. If the batch cannot be decoded, raise Damaged without writing any record."""
 
-    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Write only `records`, which were already decoded from `batch`."""
 
 
@@ -34,11 +34,11 @@ class Values:
     def __init__(self, out: BinaryIO, *, safe: bool) -> None:
         self._out, self._safe = out, safe
 
-    def batch(self, place: Place, batch: RecordBatch) -> None:
+    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
         """Write the batch's values. Keys and headers are not decoded, which is faster."""
         self._write(values_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         self._write([record.value for record in records])
 
     def _write(self, values: list[bytes | None]) -> None:
@@ -55,10 +55,10 @@ class Pairs:
     def __init__(self, out: BinaryIO, separator: bytes, *, safe: bool) -> None:
         self._out, self._separator, self._safe = out, separator, safe
 
-    def batch(self, place: Place, batch: RecordBatch) -> None:
+    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         pieces: list[bytes] = []
         for record in records:
             key, value = record.key or b"", record.value or b""
@@ -76,10 +76,10 @@ class Formatted:
         self._out = out
         self._parts = parse_format(text, shown if safe else None)
 
-    def batch(self, place: Place, batch: RecordBatch) -> None:
+    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         parts = self._parts
         pieces = [
             part if isinstance(part, bytes) else part(place, record) for record in records for part in parts
@@ -94,14 +94,14 @@ class Json:
         self._out, self._safe = out, safe
         self._encode = msgspec.json.Encoder().encode
 
-    def batch(self, place: Place, batch: RecordBatch) -> None:
+    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
         self.some(place, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: Place, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         encode = self._encode
         self._write([encode(document(place, record)) for record in records])
 
-    def one(self, place: Place, record: Record, fields: Mapping[str, object]) -> None:
+    def one(self, place: PartitionKey, record: Record, fields: Mapping[str, object]) -> None:
         """Write one record, and add `fields` to its JSON object."""
         found = document(place, record)
         found.update(fields)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.connection import Connection
 from kbroker.client.errors import raise_error
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, ProtocolError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages import consumer_protocol
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from kbroker.protocol.messages.groups import DescribeGroupsRequest
@@ -42,10 +42,10 @@ class Member(NamedTuple):
     group_instance_id: str | None
     client_id: str
     client_host: str
-    assigned: Sequence[Place]  # sorted
+    assigned: Sequence[PartitionKey]  # sorted
     protocol: str | None = None  # the member's protocol, since a consumer group may have classic members
     epoch: int | None = None
-    target: Sequence[Place] | None = None  # the member's target assignment
+    target: Sequence[PartitionKey] | None = None  # the member's target assignment
     tasks: Tasks | None = None
 
 
@@ -114,7 +114,7 @@ async def _classic(coordinator: Connection, found: Any) -> Description | None:
     )
 
 
-def _classic_places(assignment: bytes) -> list[Place]:
+def _classic_places(assignment: bytes) -> list[PartitionKey]:
     try:
         read = consumer_protocol.read(consumer_protocol.ConsumerProtocolAssignment, assignment)
     except ProtocolError:  # the group is rebalancing, or the client uses a custom format
@@ -159,7 +159,7 @@ async def _share(coordinator: Connection, found: Any) -> Description:
     return Description(found.group_id, SHARE, found.group_state, SHARE, found.assignor_name, members, *epochs)
 
 
-def _places(topics: Iterable[Any]) -> list[Place]:
+def _places(topics: Iterable[Any]) -> list[PartitionKey]:
     return sorted((each.topic_name, index) for each in topics for index in each.partitions)
 
 
@@ -205,7 +205,7 @@ async def _streams(coordinator: Connection, found: Any) -> Description:
 
 def _inputs_of(
     tasks: Iterable[Any], inputs: Mapping[str, list[str]], counts: Mapping[str, int]
-) -> list[Place]:
+) -> list[PartitionKey]:
     """Return the partitions that tasks read. A topic may have fewer partitions than its subtopology has tasks."""
     return sorted(
         {

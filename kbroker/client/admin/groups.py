@@ -10,11 +10,11 @@ from typing import NamedTuple
 from kbroker.client.admin import share_offsets
 from kbroker.client.admin.group_kinds import CONSUMER, KINDS, Description, describe_as
 from kbroker.client.admin.partial_changes import Commits
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import error_about, error_of, raise_error
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.groups import (
     DeleteGroupsRequest,
     ListedGroup,
@@ -137,15 +137,19 @@ _NOT_FOUND = ErrorCode.GROUP_ID_NOT_FOUND
 
 
 async def committed(
-    cluster: Cluster, group: str, places: Iterable[Place] | None = None, *, require_stable: bool = False
-) -> dict[Place, Committed]:
+    cluster: Cluster,
+    group: str,
+    places: Iterable[PartitionKey] | None = None,
+    *,
+    require_stable: bool = False,
+) -> dict[PartitionKey, Committed]:
     """Return a group's committed offsets for `places`, or for all partitions. Partitions without one are left out.
 
     For a share group without `places`, return the start offsets. `require_stable` waits for open transactions.
     """
     request = OffsetFetchRequest(group_id=group, topics=None if places is None else _by_topic(places))
 
-    async def fetch() -> dict[Place, Committed]:
+    async def fetch() -> dict[PartitionKey, Committed]:
         coordinator = await cluster.coordinator(group)
         request.require_stable = require_stable and coordinator.version(OffsetFetchRequest) >= 7
         answer = await coordinator.ask(request, oldest=2, newest=ONE_GROUP)
@@ -168,7 +172,9 @@ async def committed(
     return {place: Committed(at.offset, "", at.leader_epoch) for place, at in starts if at.offset is not None}
 
 
-async def pending_in_transactions(cluster: Cluster, group: str, places: Iterable[Place]) -> set[Place]:
+async def pending_in_transactions(
+    cluster: Cluster, group: str, places: Iterable[PartitionKey]
+) -> set[PartitionKey]:
     """Return those of `places` in which an open transaction has sent an offset for the group. Asks only once."""
     request = OffsetFetchRequest(group_id=group, topics=_by_topic(places), require_stable=True)
     coordinator = await cluster.coordinator(group)
@@ -182,14 +188,14 @@ async def pending_in_transactions(cluster: Cluster, group: str, places: Iterable
     }
 
 
-def _by_topic(places: Iterable[Place]) -> list[OffsetFetchRequestTopic]:
+def _by_topic(places: Iterable[PartitionKey]) -> list[OffsetFetchRequestTopic]:
     topics: dict[str, list[int]] = defaultdict(list)
     for topic, partition in places:
         topics[topic].append(partition)
     return [OffsetFetchRequestTopic(name=name, partition_indexes=parts) for name, parts in topics.items()]
 
 
-async def committed_of_all(coordinator: Connection, groups: list[str]) -> dict[str, dict[Place, int]]:
+async def committed_of_all(coordinator: Connection, groups: list[str]) -> dict[str, dict[PartitionKey, int]]:
     """Return the committed offsets of one coordinator's groups with a single request.
 
     Groups with an error are omitted. The result is empty before Kafka 3.0, which cannot batch OffsetFetch.
@@ -214,11 +220,11 @@ async def committed_of_all(coordinator: Connection, groups: list[str]) -> dict[s
 async def commit(
     cluster: Cluster,
     group: str,
-    offsets: Mapping[Place, int],
+    offsets: Mapping[PartitionKey, int],
     *,
     generation: int = -1,
     member_id: str = "",
-    metadata: Mapping[Place, str] | None = None,
+    metadata: Mapping[PartitionKey, str] | None = None,
 ) -> None:
     """Commit offsets as a member, or without `member_id` to an empty group. For a share group, set its start offsets.
 
@@ -260,8 +266,8 @@ async def commit(
 
 
 async def delete_offsets(
-    cluster: Cluster, group: str, places: Iterable[Place]
-) -> dict[Place, KafkaError | None]:
+    cluster: Cluster, group: str, places: Iterable[PartitionKey]
+) -> dict[PartitionKey, KafkaError | None]:
     """Delete committed offsets, and return the error of each partition. A share group deletes only whole topics."""
     places = list(places)
     topics: dict[str, list[OffsetDeleteRequestPartition]] = defaultdict(list)
@@ -272,7 +278,7 @@ async def delete_offsets(
         topics=[OffsetDeleteRequestTopic(name=name, partitions=parts) for name, parts in topics.items()],
     )
 
-    async def delete() -> dict[Place, KafkaError | None]:
+    async def delete() -> dict[PartitionKey, KafkaError | None]:
         answer = await (await cluster.coordinator(group)).ask(request)
         raise_error(answer)
         return {

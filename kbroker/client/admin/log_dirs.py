@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.cluster import (
     DescribableLogDirTopic,
     DescribeLogDirsRequest,
@@ -18,7 +18,7 @@ from kbroker.protocol.messages.cluster import (
 class DiskUse(NamedTuple):
     """The totals of a broker's log directories. The disk sizes are None if the broker does not report them."""
 
-    sizes: dict[Place, int]  # bytes of each replica
+    sizes: dict[PartitionKey, int]  # bytes of each replica
     total_bytes: int | None = None
     free_bytes: int | None = None
     cordoned: bool = False  # the broker takes no new replicas

@@ -6,10 +6,11 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from kbroker.client.admin.topics_and_configs import TIMEOUT_MS, Place
+from kbroker.client.admin.topics_and_configs import TIMEOUT_MS
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import TooOld, error_about, error_of, raise_error
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.cluster import ElectLeadersRequest, TopicPartitions
 from kbroker.protocol.messages.own import AcceptLossRequest, ReuseOffsetsRequest, WaitingPartition
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
@@ -89,7 +90,9 @@ async def reuse_offsets(
     )
 
 
-async def elect(cluster: Cluster, topics: Sequence[str], *, unclean: bool) -> dict[Place, KafkaError | None]:
+async def elect(
+    cluster: Cluster, topics: Sequence[str], *, unclean: bool
+) -> dict[PartitionKey, KafkaError | None]:
     """Run preferred or unclean leader elections in `topics`, or in all topics if it is empty.
 
     Return the error, or None on success, for each partition that needed an election.
@@ -104,7 +107,7 @@ async def elect(cluster: Cluster, topics: Sequence[str], *, unclean: bool) -> di
     return await cluster.retry(partial(_elect, cluster, request))
 
 
-async def _elect(cluster: Cluster, request: ElectLeadersRequest) -> dict[Place, KafkaError | None]:
+async def _elect(cluster: Cluster, request: ElectLeadersRequest) -> dict[PartitionKey, KafkaError | None]:
     answer = await (await cluster.controller()).ask(request, oldest=1)
     raise_error(answer)
     return {

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import groupby
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import SENTENCES, error_about
 from kbroker.errors import KafkaError
+from kbroker.model import PartitionKey
 
 
 class PartlyApplied(KafkaError):
@@ -19,9 +19,9 @@ class Commits:
 
     def __init__(self, group: str) -> None:
         self._group = group
-        self._accepted: set[Place] = set()
+        self._accepted: set[PartitionKey] = set()
 
-    def check(self, codes: Mapping[Place, int]) -> None:
+    def check(self, codes: Mapping[PartitionKey, int]) -> None:
         """Record the error code of each partition in one response, and raise the first error."""
         self._accepted.update(place for place, code in codes.items() if not code)
         code = next(filter(None, codes.values()), 0)
@@ -39,7 +39,7 @@ class Commits:
             )
 
 
-def listed_places(places: Iterable[Place]) -> str:
+def listed_places(places: Iterable[PartitionKey]) -> str:
     """Format partitions by topic, such as "orders:0,1 and payroll:0"."""
     return " and ".join(
         f"{topic}:{','.join(str(index) for _, index in some)}"

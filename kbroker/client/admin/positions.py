@@ -6,8 +6,9 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from kbroker.client.admin.isolation import READ_UNCOMMITTED
-from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, Place, offsets_at
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, offsets_at
 from kbroker.client.cluster import Cluster
+from kbroker.model import PartitionKey
 
 
 class Position(NamedTuple):
@@ -22,8 +23,8 @@ BEGINNING, END = Position(time_ms=EARLIEST), Position(time_ms=LATEST)
 
 
 async def offsets_of(
-    cluster: Cluster, places: Iterable[Place], where: Position, *, isolation: int = READ_UNCOMMITTED
-) -> dict[Place, int]:
+    cluster: Cluster, places: Iterable[PartitionKey], where: Position, *, isolation: int = READ_UNCOMMITTED
+) -> dict[PartitionKey, int]:
     """Resolve a position to an offset within each partition's log. A time after the last record resolves to the end.
 
     Under read_committed, END is the last stable offset, and `last` counts back from that offset.
@@ -43,7 +44,7 @@ async def offsets_of(
     return await within_logs(cluster, {place: ends[place].offset - where.last for place in places})
 
 
-async def within_logs(cluster: Cluster, wanted: Mapping[Place, int]) -> dict[Place, int]:
+async def within_logs(cluster: Cluster, wanted: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     """Clamp each offset to the range from its partition's log start offset to its high watermark."""
     first = await offsets_at(cluster, dict.fromkeys(wanted, EARLIEST))
     last = await offsets_at(cluster, dict.fromkeys(wanted, LATEST))

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kbroker.client.admin import replicas, topics_and_configs
+from kbroker.client.admin import replicas
 from kbroker.client.admin.log_dirs import disk_use
 from kbroker.client.admin.survey import rooms
 from kbroker.client.cluster import Cluster
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
 
 
@@ -22,7 +23,7 @@ async def begin_moves(
     racks = {each.node_id: each.rack for each in told.brokers}
     disks = await disk_use(cluster, or_nothing=True)
     cordoned = [node for node, disk in disks.items() if disk.cordoned]
-    sizes: dict[topics_and_configs.Place, int] = {}  # the size of each partition's largest replica
+    sizes: dict[PartitionKey, int] = {}  # the size of each partition's largest replica
     for disk in disks.values():
         for place, size in disk.sizes.items():
             sizes[place] = max(size, sizes.get(place, 0))

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, describe_as
 from kbroker.client.admin.partial_changes import Commits
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import error_about, error_of, raise_error
 from kbroker.errors import KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages import share_offsets as m
 
 
@@ -31,11 +31,11 @@ async def is_share_group(cluster: Cluster, group: str) -> bool:
     return await cluster.retry(ask)
 
 
-async def start_offsets(cluster: Cluster, group: str) -> dict[Place, Start]:
+async def start_offsets(cluster: Cluster, group: str) -> dict[PartitionKey, Start]:
     """Return the start offset of each partition that the group was ever assigned."""
     asked = m.DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)
 
-    async def describe() -> dict[Place, Start]:
+    async def describe() -> dict[PartitionKey, Start]:
         coordinator = await cluster.coordinator(group)
         [answer] = (await coordinator.ask(m.DescribeShareGroupOffsetsRequest(groups=[asked]))).groups
         raise_error(answer)
@@ -51,7 +51,7 @@ async def start_offsets(cluster: Cluster, group: str) -> dict[Place, Start]:
     return await cluster.retry(describe)
 
 
-async def set_start_offsets(cluster: Cluster, group: str, offsets: Mapping[Place, int]) -> None:
+async def set_start_offsets(cluster: Cluster, group: str, offsets: Mapping[PartitionKey, int]) -> None:
     """Set start offsets of a group without members. A group that does not exist is created."""
     topics: dict[str, list[m.AlterShareGroupOffsetsRequestPartition]] = {}
     for (topic, partition), offset in offsets.items():

@@ -13,12 +13,12 @@ from typing import NamedTuple
 from kbroker.client.admin.hidden_topics import can_hide_topics, undescribable
 from kbroker.client.admin.log_dirs import DiskUse, disk_use
 from kbroker.client.admin.tiers import tiers_of
-from kbroker.client.admin.topics_and_configs import TOPIC, Place
+from kbroker.client.admin.topics_and_configs import TOPIC
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.errors import Silent
 from kbroker.errors import ErrorCode
-from kbroker.model import CLUSTER_METADATA_TOPIC
+from kbroker.model import CLUSTER_METADATA_TOPIC, PartitionKey
 from kbroker.protocol.messages.cluster import (
     DescribeClusterRequest,
     DescribeQuorumRequest,
@@ -89,7 +89,7 @@ class Survey:
     silent: frozenset[int] = frozenset()  # brokers that are not fenced, and do not answer
     stopping: frozenset[int] = frozenset()  # brokers that still respond, but will exit within seconds
     min_in_sync: Mapping[str, MinInSync] = field(default_factory=dict)
-    refusals: Mapping[Place, Refusal] = field(default_factory=dict)
+    refusals: Mapping[PartitionKey, Refusal] = field(default_factory=dict)
     # For each broker that was demoted because it is too slow to lead partitions, the reason.
     demotions: Mapping[int, str] = field(default_factory=dict)
     # For each broker whose disk stays above kbroker.retention.disk.percent, the reason.
@@ -100,7 +100,7 @@ class Survey:
     hidden_topics: frozenset[str] = frozenset()
     # Brokers that are missing from `disks`, and so may hold hidden topics. Empty unless ACLs can hide topics from the user.
     unseen_brokers: frozenset[int] = frozenset()
-    moves: Mapping[Place, OngoingPartitionReassignment] = field(default_factory=dict)
+    moves: Mapping[PartitionKey, OngoingPartitionReassignment] = field(default_factory=dict)
     # The controller's planned replica moves.
     plan: DescribeMovesResponse = field(default_factory=DescribeMovesResponse)
     # The backup status of each broker that has a bucket, as that broker reports it.
@@ -113,7 +113,7 @@ class Survey:
     ignored_encryption: Mapping[int, str] = field(default_factory=dict)
     histories: Mapping[int, DescribeHistoryResponse] = field(default_factory=dict)
     losses: Sequence[TopicLoss] = ()
-    tiers: Mapping[Place, PartitionTiers] = field(default_factory=dict)
+    tiers: Mapping[PartitionKey, PartitionTiers] = field(default_factory=dict)
 
 
 async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
@@ -269,7 +269,7 @@ async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]
     }
 
 
-async def _moves(cluster: Cluster) -> dict[Place, OngoingPartitionReassignment] | None:
+async def _moves(cluster: Cluster) -> dict[PartitionKey, OngoingPartitionReassignment] | None:
     connection = await cluster.any()
     if not connection.offers(ListPartitionReassignmentsRequest):
         return {}

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import raise_error
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import DescribeTiersRequest, PartitionTiers, TopicTiers
 
 
 async def tiers_of(
     cluster: Cluster, topics: list[str] | None, nodes: Iterable[int]
-) -> dict[Place, PartitionTiers]:
+) -> dict[PartitionKey, PartitionTiers]:
     """Return the tiered partitions of some topics, or of all, whose leaders are among `nodes` and respond."""
 
     async def ask(node: int) -> list[TopicTiers]:
@@ -28,7 +28,7 @@ async def tiers_of(
     }
 
 
-async def may_be_remote(leader: Connection, place: Place, offset: int) -> bool:
+async def may_be_remote(leader: Connection, place: PartitionKey, offset: int) -> bool:
     """Return whether an offset may exist only in the bucket.
 
     Also True if the broker no longer leads the tiered partition.

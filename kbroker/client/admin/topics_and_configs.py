@@ -13,6 +13,7 @@ from kbroker.client.admin.isolation import READ_UNCOMMITTED
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import code_of, error_about, error_of, raise_error
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -47,7 +48,6 @@ from kbroker.protocol.messages.topics import (
 if TYPE_CHECKING:
     from kbroker.config.options import Option
 
-Place = tuple[str, int]  # topic and partition
 
 EARLIEST, LATEST = -2, -1  # ListOffsets' special timestamps
 TIMEOUT_MS = 30_000
@@ -264,15 +264,15 @@ def altered(
 
 
 async def offsets_at(
-    cluster: Cluster, wanted: Mapping[Place, int], *, isolation: int = READ_UNCOMMITTED
-) -> dict[Place, OffsetAtTime]:
+    cluster: Cluster, wanted: Mapping[PartitionKey, int], *, isolation: int = READ_UNCOMMITTED
+) -> dict[PartitionKey, OffsetAtTime]:
     """Return each partition's first offset at or after the `wanted` timestamp, which may be EARLIEST or LATEST.
 
     Under read_committed, LATEST is the last stable offset. A timestamp lookup in tiered storage waits while the client is
     throttled.
     """
 
-    async def ask_all() -> dict[Place, OffsetAtTime]:
+    async def ask_all() -> dict[PartitionKey, OffsetAtTime]:
         by_leader = await cluster.by_leader(wanted)
         answers = await asyncio.gather(
             *(
@@ -285,7 +285,7 @@ async def offsets_at(
     return await cluster.retry(ask_all)
 
 
-async def known_ranges(cluster: Cluster, places: Iterable[Place]) -> dict[Place, range]:
+async def known_ranges(cluster: Cluster, places: Iterable[PartitionKey]) -> dict[PartitionKey, range]:
     """Return each partition's offsets from its start to its end, omitting partitions as `known_offsets` does."""
     starts = await known_offsets(cluster, places, EARLIEST)
     ends = await known_offsets(cluster, starts, LATEST)
@@ -293,8 +293,8 @@ async def known_ranges(cluster: Cluster, places: Iterable[Place]) -> dict[Place,
 
 
 async def known_offsets(
-    cluster: Cluster, places: Iterable[Place], when: int, *, isolation: int = READ_UNCOMMITTED
-) -> dict[Place, int]:
+    cluster: Cluster, places: Iterable[PartitionKey], when: int, *, isolation: int = READ_UNCOMMITTED
+) -> dict[PartitionKey, int]:
     """Return the offsets for the timestamp `when`, omitting partitions whose leader does not report an offset in time."""
     wanted = list(places)
     # Try the cached leaders first. They are usually still correct, and Metadata for thousands of topics costs more than
@@ -316,10 +316,10 @@ async def known_offsets(
 
 
 async def _ask_leaders(
-    cluster: Cluster, places: Iterable[Place], when: int, isolation: int
-) -> dict[Place, ListOffsetsPartitionResponse]:
+    cluster: Cluster, places: Iterable[PartitionKey], when: int, isolation: int
+) -> dict[PartitionKey, ListOffsetsPartitionResponse]:
     """Return the ListOffsets results of the partitions whose leader is cached and responds."""
-    by_leader: dict[int, dict[Place, int]] = defaultdict(dict)
+    by_leader: dict[int, dict[PartitionKey, int]] = defaultdict(dict)
     for place in places:
         if (node := cluster.known_leader(place)) is not None:
             by_leader[node][place] = when
@@ -330,14 +330,14 @@ async def _ask_leaders(
 
 
 async def _offsets_within_quota(
-    cluster: Cluster, node: int, wanted: Mapping[Place, int], isolation: int
-) -> dict[Place, ListOffsetsPartitionResponse]:
+    cluster: Cluster, node: int, wanted: Mapping[PartitionKey, int], isolation: int
+) -> dict[PartitionKey, ListOffsetsPartitionResponse]:
     """Send ListOffsets to a leader, and repeat the timestamp lookups that time out while the client is throttled.
 
     One lookup can exceed the quota enough to throttle the client for minutes. Without the retry, a command that needs
     two lookups would always fail.
     """
-    parts: dict[Place, ListOffsetsPartitionResponse] = {}
+    parts: dict[PartitionKey, ListOffsetsPartitionResponse] = {}
     has_warned = False
     while True:
         answer = await _list_offsets(cluster, node, wanted, isolation)
@@ -355,7 +355,7 @@ async def _offsets_within_quota(
 
 
 async def _list_offsets(
-    cluster: Cluster, node: int, wanted: Mapping[Place, int], isolation: int
+    cluster: Cluster, node: int, wanted: Mapping[PartitionKey, int], isolation: int
 ) -> ListOffsetsResponse:
     topics: dict[str, list[ListOffsetsPartition]] = defaultdict(list)
     for (topic, partition), when in wanted.items():
@@ -369,11 +369,11 @@ async def _list_offsets(
     return answer
 
 
-def _parts_of(answer: ListOffsetsResponse) -> dict[Place, ListOffsetsPartitionResponse]:
+def _parts_of(answer: ListOffsetsResponse) -> dict[PartitionKey, ListOffsetsPartitionResponse]:
     return {(topic.name, part.partition_index): part for topic in answer.topics for part in topic.partitions}
 
 
-def _found(place: Place, part: ListOffsetsPartitionResponse) -> OffsetAtTime:
+def _found(place: PartitionKey, part: ListOffsetsPartitionResponse) -> OffsetAtTime:
     if part.error_code:
         raise error_about(f"offsets of {place[0]}-{place[1]}", part.error_code)
     return OffsetAtTime(part.offset, part.timestamp)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, error_about, raise_error
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.messages.transactions import DescribeTransactionsRequest, ListTransactionsRequest
 
@@ -38,7 +38,7 @@ class Transaction(NamedTuple):
     producer_epoch: int
     timeout_ms: int
     start_ms: int | None
-    partitions: list[Place]  # the partitions that still need a marker
+    partitions: list[PartitionKey]  # the partitions that still need a marker
 
 
 async def list_transactions(

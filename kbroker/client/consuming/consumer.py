@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from kbroker.client.admin.tiers import may_be_remote
-from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, Place, offsets_at
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, offsets_at
 from kbroker.client.cluster import PAUSE_SECONDS_MAX, Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.consuming.damage import Withheld, damage_at
@@ -23,6 +23,7 @@ from kbroker.client.consuming.fetching import WAIT_MS, fetch
 from kbroker.client.errors import ClientError, Disconnected, Unreachable
 from kbroker.client.tasks import all_of, in_portions, until_one_ends
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.records import RecordBatch
 
 ANSWER_BYTES = 16 << 20
@@ -44,7 +45,7 @@ class Chunk(NamedTuple):
     `start` is the fetch offset, so the caller skips earlier records in the first batch.
     """
 
-    place: Place
+    place: PartitionKey
     start: int
     batches: list[RecordBatch]
     high_watermark: int
@@ -54,7 +55,7 @@ class Chunk(NamedTuple):
 class Gap(NamedTuple):
     """A range of deleted records: the consumer `wanted` an offset below the log start offset that it `found`."""
 
-    place: Place
+    place: PartitionKey
     wanted: int
     found: int
 
@@ -81,11 +82,11 @@ class Consumer:
     def __init__(
         self,
         cluster: Cluster,
-        positions: Mapping[Place, int],
+        positions: Mapping[PartitionKey, int],
         *,
         isolation: int = READ_UNCOMMITTED,
         on_stall: Callable[[str], None] | None = None,
-        on_unreadable: Callable[[Place, int, Withheld | None], None] | None = None,
+        on_unreadable: Callable[[PartitionKey, int, Withheld | None], None] | None = None,
     ) -> None:
         self.positions = dict(positions)  # the next offset to yield in each partition
         self._cluster = cluster
@@ -95,7 +96,7 @@ class Consumer:
         self._on_unreadable = on_unreadable
         # The time since which each partition has returned no records although it has some. It is set to infinity once
         # the stall has been reported.
-        self._empty_since: dict[Place, float] = {}
+        self._empty_since: dict[PartitionKey, float] = {}
         self._ready: asyncio.Queue[tuple[Chunk | Gap | Exception, _Answer | None]] = asyncio.Queue()
 
     async def read(self) -> AsyncGenerator[Chunk | Gap, None]:
@@ -142,14 +143,14 @@ class Consumer:
         except (KafkaError, ClientError) as error:
             self._ready.put_nowait((error, None))
 
-    async def _partitions_by_leader(self) -> dict[int, list[Place]]:
+    async def _partitions_by_leader(self) -> dict[int, list[PartitionKey]]:
         found = await self._cluster.by_leader(self._asked)
         await all_of(
             self._cluster.broker(node, patient=True) for node in found
         )  # check that each is reachable
         return found
 
-    async def _fetch_from(self, node: int, places: list[Place]) -> None:
+    async def _fetch_from(self, node: int, places: list[PartitionKey]) -> None:
         room = asyncio.Semaphore(ANSWERS_MAX)
         connection = await self._cluster.broker(node, patient=True)
         turn = 0
@@ -221,13 +222,13 @@ class Consumer:
                 if (damage := await damage_at(leader, part.place, offset)) is not None:
                     self._on_unreadable(part.place, offset, damage)
 
-    async def _is_held(self, place: Place, offset: int) -> bool:
+    async def _is_held(self, place: PartitionKey, offset: int) -> bool:
         if self._isolation != READ_COMMITTED:
             return False
         stable = await offsets_at(self._cluster, {place: LATEST}, isolation=READ_COMMITTED)
         return stable[place].offset <= offset
 
-    def _skip_gap(self, place: Place, first: int) -> None:
+    def _skip_gap(self, place: PartitionKey, first: int) -> None:
         """After OFFSET_OUT_OF_RANGE, skip to the log start offset `first`.
 
         Raises ClientError if the offset is beyond the log's end.
@@ -250,7 +251,7 @@ class Consumer:
         self._ready.put_nowait((Chunk(place, start, batches, part.high_watermark, aborted), answer))
 
 
-def unreadable_text(place: Place, offset: int) -> str:
+def unreadable_text(place: PartitionKey, offset: int) -> str:
     """Return the message for a Fetch of a local offset that fails with KAFKA_STORAGE_ERROR, but must not be skipped."""
     return (
         f"{name_of(place)} cannot be read at offset {offset}, because the leader has a storage error that may be "
@@ -258,6 +259,6 @@ def unreadable_text(place: Place, offset: int) -> str:
     )
 
 
-def name_of(place: Place) -> str:
+def name_of(place: PartitionKey) -> str:
     """Return a partition's name in Kafka's form, such as "orders-0"."""
     return f"{place[0]}-{place[1]}"

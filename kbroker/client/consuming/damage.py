@@ -6,9 +6,9 @@ versions cannot be asked, but they send a batch with a wrong CRC, which `batches
 
 from __future__ import annotations
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.connection import Connection
 from kbroker.client.consuming.batches import Damaged
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import DescribeDamageRequest
 
 
@@ -22,7 +22,7 @@ class Withheld(Damaged):
         self.is_tiered = is_tiered  # if so, the bucket may have an intact copy
 
 
-async def damage_at(leader: Connection, place: Place, offset: int) -> Withheld | None:
+async def damage_at(leader: Connection, place: PartitionKey, offset: int) -> Withheld | None:
     """Return the damage from `offset` to the next readable offset, or None if the Fetch should be retried."""
     if not leader.offers(DescribeDamageRequest):
         return None

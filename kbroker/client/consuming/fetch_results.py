@@ -20,7 +20,7 @@ from kbroker.protocol.records import RecordBatch, split_batches
 from kbroker.protocol.wire import ZERO_UUID
 
 if TYPE_CHECKING:
-    from kbroker.client.admin.topics_and_configs import Place
+    from kbroker.model import PartitionKey
 
 
 class Outcome(Enum):
@@ -48,7 +48,7 @@ class FetchPosition(NamedTuple):
 class FetchResult(NamedTuple):
     """One partition's part of a Fetch response."""
 
-    place: Place
+    place: PartitionKey
     outcome: Outcome
     throttle_ms: int  # the throttle time of the entire response
     error_code: int = 0
@@ -75,7 +75,7 @@ class FetchResult(NamedTuple):
 
 
 def fetch_request(
-    positions: Mapping[Place, FetchPosition],
+    positions: Mapping[PartitionKey, FetchPosition],
     max_bytes: int,
     *,
     partition_bytes: int | None = None,
@@ -104,7 +104,7 @@ def fetch_request(
     )
 
 
-def results_of(request: fetch.FetchRequest, response: fetch.FetchResponse) -> dict[Place, FetchResult]:
+def results_of(request: fetch.FetchRequest, response: fetch.FetchResponse) -> dict[PartitionKey, FetchResult]:
     """Return a result for each partition of the request, in request order. Raises KafkaError for a top-level error."""
     raise_error(response)
     names = {topic.topic_id: topic.topic for topic in request.topics}
@@ -121,7 +121,9 @@ def results_of(request: fetch.FetchRequest, response: fetch.FetchResponse) -> di
     return results
 
 
-def _result(place: Place, offset: int, part: fetch.PartitionData | None, throttle_ms: int) -> FetchResult:
+def _result(
+    place: PartitionKey, offset: int, part: fetch.PartitionData | None, throttle_ms: int
+) -> FetchResult:
     if part is None:
         return FetchResult(place, Outcome.THROTTLED, throttle_ms)
     code, start, end = part.error_code, part.log_start_offset, part.high_watermark

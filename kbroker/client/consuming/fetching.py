@@ -7,7 +7,6 @@ import time
 
 from kbroker.client.admin.isolation import READ_UNCOMMITTED
 from kbroker.client.admin.tiers import may_be_remote
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import PAUSE_SECONDS, Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.consuming.fetch_results import (
@@ -19,6 +18,7 @@ from kbroker.client.consuming.fetch_results import (
 )
 from kbroker.client.errors import NotArrived
 from kbroker.client.memo import Memo
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.fetch import FetchRequest, FetchResponse
 from kbroker.protocol.wire import ZERO_UUID
 
@@ -27,7 +27,7 @@ WAIT_MS = 500
 _BY_NAME, _BY_ID = 12, 13  # the last Fetch version with topic names, and the first with topic ids
 
 
-async def fetch(connection: Connection, request: FetchRequest) -> dict[Place, FetchResult]:
+async def fetch(connection: Connection, request: FetchRequest) -> dict[PartitionKey, FetchResult]:
     """Send one request. Topics are named by their ids if all have one."""
     return results_of(request, await connection.ask(request, newest=_newest_version(request)))
 
@@ -42,7 +42,7 @@ class RepeatedFetch:
         self._memo = Memo()
         self._response: FetchResponse | None = None  # the response from which results were last returned
 
-    async def send(self) -> dict[Place, FetchResult] | None:
+    async def send(self) -> dict[PartitionKey, FetchResult] | None:
         """Return the results as `fetch` does, or None if the response is identical to the previous response."""
         response = await self.connection.ask(self._request, newest=self._newest, memo=self._memo)
         if response is self._response:
@@ -54,7 +54,7 @@ class RepeatedFetch:
 
 async def read_partition(
     cluster: Cluster,
-    place: Place,
+    place: PartitionKey,
     offset: int,
     max_bytes: int,
     *,

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from kbroker.client.admin.tiers import may_be_remote
-from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, Place, known_offsets
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.consumer import name_of, unreadable_text
 from kbroker.client.consuming.damage import Withheld, damage_at
@@ -24,6 +24,7 @@ from kbroker.client.consuming.fetch_results import FetchResult, Outcome
 from kbroker.client.consuming.fetching import read_partition
 from kbroker.client.errors import error_about, naming_denial
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.records import RecordBatch
 
 # The maximum size of a Fetch response. A broker still sends the complete first batch if that batch is larger.
@@ -195,7 +196,7 @@ class LogReader:
             [(each, _kind(each, aborted, is_stable)) for each in batches if each.base_offset < stop],
         )
 
-    async def _read(self, place: Place, offset: int, isolation: int) -> FetchResult | Withheld:
+    async def _read(self, place: PartitionKey, offset: int, isolation: int) -> FetchResult | Withheld:
         part = await read_partition(
             self._cluster,
             place,

@@ -11,11 +11,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from kbroker.client.admin import groups
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import ANSWER_SECONDS_MAX
 from kbroker.client.errors import Cause, ClientError, raise_error
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages import consumer_protocol as formats
 from kbroker.protocol.messages.groups import (
     HeartbeatRequest,
@@ -66,11 +66,11 @@ class Member:
         except (ClientError, KafkaError):
             return  # the coordinator removes the member after the session timeout
 
-    async def join(self) -> list[Place]:
+    async def join(self) -> list[PartitionKey]:
         """Join or rejoin the group, and return the assigned partitions."""
         return await self._cluster.retry(self._join, also=_REBALANCE)
 
-    async def _join(self) -> list[Place]:
+    async def _join(self) -> list[PartitionKey]:
         protocol = JoinGroupRequestProtocol(name=RANGE, metadata=subscription(self._topics))
         request = JoinGroupRequest(
             group_id=self.group,
@@ -116,7 +116,7 @@ class Member:
                 Cause.OTHER_ASSIGNOR,
             )
 
-    async def _assign(self, joined: JoinGroupResponse) -> dict[str, list[Place]]:
+    async def _assign(self, joined: JoinGroupResponse) -> dict[str, list[PartitionKey]]:
         if joined.skip_assignment:
             return {}
         wanted = {member.member_id: parse_subscription(member.metadata) for member in joined.members}
@@ -144,7 +144,7 @@ class Member:
                     raise Rebalance from None
                 raise
 
-    async def commit(self, offsets: Mapping[Place, int]) -> None:
+    async def commit(self, offsets: Mapping[PartitionKey, int]) -> None:
         """Commit offsets. Raises Rebalance if the member must rejoin first."""
         try:
             await groups.commit(
@@ -156,12 +156,12 @@ class Member:
             raise
 
 
-def by_range(wanted: Mapping[str, Iterable[str]], counts: Mapping[str, int]) -> dict[str, list[Place]]:
+def by_range(wanted: Mapping[str, Iterable[str]], counts: Mapping[str, int]) -> dict[str, list[PartitionKey]]:
     """Assign each topic's partitions to its subscribers in contiguous ranges.
 
     The first members get any extra partitions.
     """
-    given: dict[str, list[Place]] = {member: [] for member in wanted}
+    given: dict[str, list[PartitionKey]] = {member: [] for member in wanted}
     members_of: dict[str, list[str]] = defaultdict(list)
     for member in sorted(wanted):
         for topic in set(wanted[member]):
@@ -181,7 +181,7 @@ def subscription(topics: list[str]) -> bytes:
     return formats.write(formats.ConsumerProtocolSubscription(topics=topics, user_data=None), 0)
 
 
-def assignment(places: list[Place]) -> bytes:
+def assignment(places: list[PartitionKey]) -> bytes:
     """Encode the partitions that a member is assigned, in version 0 of the consumer protocol."""
     topics: dict[str, list[int]] = defaultdict(list)
     for topic, partition in places:
@@ -198,7 +198,7 @@ def parse_subscription(data: bytes) -> list[str]:
         return []
 
 
-def parse_assignment(data: bytes) -> list[Place]:
+def parse_assignment(data: bytes) -> list[PartitionKey]:
     """Return the partitions of an assignment of any version. Raises ClientError if it cannot be parsed."""
     if not data:
         return []

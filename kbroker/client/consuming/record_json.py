@@ -5,11 +5,11 @@ from __future__ import annotations
 from base64 import b64encode
 from typing import Any
 
-from kbroker.client.admin.topics_and_configs import Place
+from kbroker.model import PartitionKey
 from kbroker.protocol.record import BinaryName, Record, name_bytes
 
 
-def document(place: Place, record: Record) -> dict[str, Any]:
+def document(place: PartitionKey, record: Record) -> dict[str, Any]:
     """Return a record as a JSON-serializable dict."""
     found: dict[str, Any] = {
         "topic": place[0],

@@ -9,12 +9,13 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from kbroker.client.admin.isolation import READ_COMMITTED
-from kbroker.client.admin.topics_and_configs import LATEST, Place, known_offsets
+from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.admin.transactions import describe_transaction, list_transactions
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, error_about
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.transactions import (
     DescribeProducersRequest,
     DescribeTransactionsRequest,
@@ -56,7 +57,7 @@ class OpenTransaction(NamedTuple):
     status: Status = Status.UNKNOWN
 
     @property
-    def place(self) -> Place:
+    def place(self) -> PartitionKey:
         """The topic and partition."""
         return self.topic, self.partition
 
@@ -69,11 +70,11 @@ class Hold(NamedTuple):
 
 
 async def producers_of(
-    cluster: Cluster, places: Sequence[Place], *, broker: int | None = None
-) -> dict[Place, list[ProducerState]]:
+    cluster: Cluster, places: Sequence[PartitionKey], *, broker: int | None = None
+) -> dict[PartitionKey, list[ProducerState]]:
     """Return the producers that each partition knows, at its leader or at the replica on `broker`."""
 
-    async def ask(node: int, topics: Mapping[str, list[int]]) -> dict[Place, list[ProducerState]]:
+    async def ask(node: int, topics: Mapping[str, list[int]]) -> dict[PartitionKey, list[ProducerState]]:
         asked = [TopicRequest(name=name, partition_indexes=indexes) for name, indexes in topics.items()]
         answer = await (await cluster.broker(node)).ask(DescribeProducersRequest(topics=asked))
         found = {}
@@ -87,7 +88,7 @@ async def producers_of(
                 found[topic.name, part.partition_index] = part.active_producers
         return found
 
-    async def ask_all() -> dict[Place, list[ProducerState]]:
+    async def ask_all() -> dict[PartitionKey, list[ProducerState]]:
         by_broker: dict[int, dict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
         for node, some in (await cluster.by_leader(places) if broker is None else {broker: places}).items():
             for topic, partition in some:
@@ -99,7 +100,7 @@ async def producers_of(
 
 
 async def open_transactions(
-    cluster: Cluster, places: Sequence[Place], *, broker: int | None = None
+    cluster: Cluster, places: Sequence[PartitionKey], *, broker: int | None = None
 ) -> list[OpenTransaction]:
     """Return the transactions that are open in these partitions, sorted, each with its id and status.
 
@@ -127,7 +128,7 @@ async def open_transactions(
     return [each for each in found if each.status == Status.LIVE or (each.place, each.start_offset) in still]
 
 
-async def open_at(cluster: Cluster, place: Place, start_offset: int) -> OpenTransaction:
+async def open_at(cluster: Cluster, place: PartitionKey, start_offset: int) -> OpenTransaction:
     """Return the open transaction that begins at `start_offset`. Raises ClientError if there is none."""
     found = await open_transactions(cluster, [place])
     for each in found:
@@ -144,7 +145,7 @@ async def open_at(cluster: Cluster, place: Place, start_offset: int) -> OpenTran
 
 
 async def write_abort_marker(
-    cluster: Cluster, place: Place, *, producer_id: int, producer_epoch: int, coordinator_epoch: int
+    cluster: Cluster, place: PartitionKey, *, producer_id: int, producer_epoch: int, coordinator_epoch: int
 ) -> None:
     """Abort a transaction in one partition without its coordinator.
 
@@ -167,8 +168,8 @@ async def write_abort_marker(
 
 
 async def holds(
-    cluster: Cluster, ends: Mapping[Place, int], *, unreadable: Container[str] = ()
-) -> dict[Place, Hold]:
+    cluster: Cluster, ends: Mapping[PartitionKey, int], *, unreadable: Container[str] = ()
+) -> dict[PartitionKey, Hold]:
     """Return the partitions in which read_committed readers cannot reach these end offsets.
 
     Identifying the blocking transaction needs READ, so it is not attempted in `unreadable` topics.
@@ -188,7 +189,9 @@ async def holds(
     }
 
 
-async def _open_in(cluster: Cluster, places: Sequence[Place], broker: int | None) -> list[OpenTransaction]:
+async def _open_in(
+    cluster: Cluster, places: Sequence[PartitionKey], broker: int | None
+) -> list[OpenTransaction]:
     return sorted(
         OpenTransaction(
             *place,

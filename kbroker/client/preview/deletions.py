@@ -19,7 +19,7 @@ from typing import NamedTuple
 from kbroker.client.admin import topics_and_configs
 from kbroker.client.admin.config_sources import OF_THE_TOPIC
 from kbroker.client.admin.groups import committed, describe_group, list_groups
-from kbroker.client.admin.topics_and_configs import Place, is_denied
+from kbroker.client.admin.topics_and_configs import is_denied
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Denied
 from kbroker.client.preview.consequences import try_lookup
@@ -29,6 +29,7 @@ from kbroker.client.tasks import each_result
 from kbroker.config.topic_state import state_of
 from kbroker.config.topics import TAKES_DEAD_LETTERS, takes_dead_letters
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.security.acls import Operation
 from kbroker.text.sizes import counted
@@ -43,7 +44,7 @@ _GROUPS_UNKNOWN = "some groups could not be checked, and may be affected too"
 class GroupDeletion(NamedTuple):
     """The offsets that are deleted with a group, and the warnings that describe them."""
 
-    offsets: dict[Place, int]
+    offsets: dict[PartitionKey, int]
     warnings: list[str]
 
 
@@ -168,7 +169,7 @@ async def plan_group_deletion(cluster: Cluster, group: str) -> GroupDeletion:
     return GroupDeletion(offsets, list(_offset_warnings(group, offsets)))
 
 
-def _offset_warnings(group: str, offsets: Collection[Place]) -> Iterator[str]:
+def _offset_warnings(group: str, offsets: Collection[PartitionKey]) -> Iterator[str]:
     if offsets:
         topics = _named("topic", {topic for topic, _ in offsets})
         yield (

@@ -33,7 +33,6 @@ from kbroker.client.admin import topics_and_configs
 from kbroker.client.admin.config_sources import OF_ALL_BROKERS, OF_THE_BROKER, OF_THE_TOPIC
 from kbroker.client.admin.log_dirs import disk_use
 from kbroker.client.admin.tiers import tiers_of
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, Unreachable, raise_error
 from kbroker.client.tasks import each_result, in_portions
@@ -43,6 +42,7 @@ from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.config.units import amount_text
 from kbroker.errors import KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
@@ -87,7 +87,7 @@ class _Cut(NamedTuple):
     """The partitions of a topic whose retention or compaction limits a change would lower."""
 
     topic: str
-    places: list[Place]
+    places: list[PartitionKey]
     changes: str  # the old and new values, in words
     limits: _Limits  # the new limits, with infinity for each limit that is not lowered
     is_tiered: bool
@@ -353,7 +353,7 @@ def _parsed(configs: Iterable[DescribeConfigsResourceResult]) -> _Policy:
 # Stage 2: find the limits that the change lowers.
 
 
-def _cut(places: list[Place], before: _Policy, after: _Policy) -> _Cut | None:
+def _cut(places: list[PartitionKey], before: _Policy, after: _Policy) -> _Cut | None:
     limits = _fallen(before, after)
     if limits is None or not places:
         return None
@@ -427,8 +427,8 @@ async def _count(cluster: Cluster, cuts: Sequence[_Cut], *, search_tiered: bool)
 
 
 def _tiered_searches(
-    cuts: Sequence[_Cut], starts: Mapping[Place, int], ends: Mapping[Place, int]
-) -> set[Place]:
+    cuts: Sequence[_Cut], starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]
+) -> set[PartitionKey]:
     """Return the tiered partitions that have records, and whose count needs a search by time."""
     return {
         place
@@ -442,20 +442,20 @@ def _tiered_searches(
 async def _older(
     cluster: Cluster,
     ages_ms: Sequence[tuple[_Cut, float]],
-    starts: Mapping[Place, int],
-    ends: Mapping[Place, int],
-    skipped: set[Place],
-) -> dict[Place, int]:
+    starts: Mapping[PartitionKey, int],
+    ends: Mapping[PartitionKey, int],
+    skipped: set[PartitionKey],
+) -> dict[PartitionKey, int]:
     """Return the number of records in each partition that precede the first record younger than the age limit.
 
     Partitions whose leader does not respond are omitted. The `skipped` partitions are not searched, and count as 0.
     """
-    by_age: dict[float, list[Place]] = defaultdict(list)
+    by_age: dict[float, list[PartitionKey]] = defaultdict(list)
     for cut, age_ms in ages_ms:
         by_age[age_ms] += [place for place in cut.places if place in ends and place not in skipped]
     counts = dict.fromkeys([*by_age.pop(inf, ()), *skipped], 0)
 
-    async def search(age_ms: float) -> dict[Place, int]:
+    async def search(age_ms: float) -> dict[PartitionKey, int]:
         since_ms = max(time.time_ns() // 1_000_000 - int(age_ms), 0)
         return await topics_and_configs.known_offsets(cluster, by_age[age_ms], since_ms)
 
@@ -467,8 +467,11 @@ async def _older(
 
 
 async def _beyond_size(
-    cluster: Cluster, cuts: Sequence[_Cut], starts: Mapping[Place, int], ends: Mapping[Place, int]
-) -> dict[Place, int]:
+    cluster: Cluster,
+    cuts: Sequence[_Cut],
+    starts: Mapping[PartitionKey, int],
+    ends: Mapping[PartitionKey, int],
+) -> dict[PartitionKey, int]:
     """Estimate the records that exceed retention.bytes in each partition.
 
     Omit a partition if its size is needed but unknown.

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, Place, is_denied, offsets_at
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, is_denied, offsets_at
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.batches import body_of
 from kbroker.client.consuming.fetch_results import FetchPosition, FetchResult, fetch_request
@@ -29,6 +29,7 @@ from kbroker.client.errors import ClientError
 from kbroker.client.producing.partitioners import MURMUR2, Evidence, evidence_in
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
+from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, decode_body
 from kbroker.security.acls import Operation
 
@@ -68,7 +69,7 @@ class _Sample:
     def __init__(self, cluster: Cluster, topic: str) -> None:
         self._cluster, self._topic = cluster, topic
         self._partitions = 0
-        self._offsets: dict[int, dict[Place, range]] = {}  # of the partitions to read, by leader
+        self._offsets: dict[int, dict[PartitionKey, range]] = {}  # of the partitions to read, by leader
         self.values: set[tuple[bytes | None, int]] = set()
         self._tombstones: set[tuple[bytes | None, int]] = set()
         self.is_late = False

@@ -12,7 +12,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.admin.transactions import ONE_PHASE
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, code_of, error_about, naming_denial
@@ -21,6 +20,7 @@ from kbroker.client.producing.bodies import Body, body_of, halves
 from kbroker.client.producing.partition_queue import SEQUENCE_END
 from kbroker.client.producing.producer import ACKS_ALL
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol import compression
 from kbroker.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from kbroker.protocol.messages.producers import InitProducerIdRequest
@@ -57,7 +57,7 @@ class TransactionalProducer:
     def __init__(self, cluster: Cluster, transactional_id: str) -> None:
         self.id, self.epoch = NO_PRODUCER_ID, NO_PRODUCER_EPOCH
         self._cluster, self._name = cluster, transactional_id
-        self._sequences: Counter[Place] = Counter()
+        self._sequences: Counter[PartitionKey] = Counter()
 
     async def start(self) -> None:
         """Get a new producer epoch, which fences the id's previous producer and aborts its open transaction."""
@@ -71,7 +71,7 @@ class TransactionalProducer:
         self.id, self.epoch = answer.producer_id, answer.producer_epoch
 
     @asynccontextmanager
-    async def transaction(self, places: Iterable[Place]) -> AsyncIterator[None]:
+    async def transaction(self, places: Iterable[PartitionKey]) -> AsyncIterator[None]:
         """Commit what the block sends to these partitions, or abort it if the block fails or is cancelled."""
         end = EndTxnRequest(
             transactional_id=self._name, producer_id=self.id, producer_epoch=self.epoch, committed=True
@@ -89,7 +89,7 @@ class TransactionalProducer:
             raise
 
     async def send(
-        self, place: Place, records: Sequence[Record], codec: int = compression.NONE
+        self, place: PartitionKey, records: Sequence[Record], codec: int = compression.NONE
     ) -> dict[int, KafkaError]:
         """Append records in order.
 
@@ -97,7 +97,7 @@ class TransactionalProducer:
         """
         return await self._deliver(place, body_of(records, range(len(records))), codec)
 
-    async def _deliver(self, place: Place, body: Body, codec: int) -> dict[int, KafkaError]:
+    async def _deliver(self, place: PartitionKey, body: Body, codec: int) -> dict[int, KafkaError]:
         batch = body.sealed(codec, (self.id, self.epoch), self._sequences[place], transactional=True)
         try:
             await self._retry(lambda: self._produce(place, batch))
@@ -111,7 +111,7 @@ class TransactionalProducer:
         self._sequences[place] = (self._sequences[place] + body.records) % SEQUENCE_END
         return {}
 
-    async def _produce(self, place: Place, batch: bytes) -> None:
+    async def _produce(self, place: PartitionKey, batch: bytes) -> None:
         topic, partition = place
         data = PartitionProduceData(index=partition, records=batch)
         request = ProduceRequest(
@@ -128,7 +128,7 @@ class TransactionalProducer:
             raise KafkaError(code_of(part.error_code), f"{topic}-{partition}: {part.error_message}")
         raise error_about(f"{topic}-{partition} cannot be written", part.error_code)
 
-    async def _add(self, places: Iterable[Place]) -> None:
+    async def _add(self, places: Iterable[PartitionKey]) -> None:
         topics: dict[str, list[int]] = defaultdict(list)
         for topic, partition in places:
             topics[topic].append(partition)

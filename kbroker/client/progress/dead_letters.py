@@ -6,12 +6,12 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.log_reader import LogReader
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import raise_error
 from kbroker.client.search.browsing import Browser, Entry
+from kbroker.model import PartitionKey
 from kbroker.protocol import dead_letter_headers as names
 from kbroker.protocol.messages.own import (
     DescribeDeadLettersRequest,
@@ -50,7 +50,7 @@ class DeadLetters(NamedTuple):
     """A group's dead-letter topic, and the dead letters that cannot be written yet, by source partition."""
 
     topic: str  # empty if the user may not describe the topic
-    waiting: dict[Place, WaitingLetters]
+    waiting: dict[PartitionKey, WaitingLetters]
 
     @property
     def waiting_count(self) -> int:

@@ -25,11 +25,11 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, Description
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.progress.group_watch import GroupWatch, History
 from kbroker.client.progress.lag import Progress, assigned_places, has_member, known_lag
 from kbroker.client.progress.unread import Budget, Lookup, Unread, Wanted, look_up
+from kbroker.model import PartitionKey
 
 # A group counts as behind or stuck only after this time. Even a healthy group has lag between two commits, which are 5 s
 # apart by default, and 30 s in Kafka Streams.
@@ -91,7 +91,7 @@ class PartitionStatus(NamedTuple):
     is_overlooked: bool = False  # whether members read the topic, but none is assigned this partition
 
     @property
-    def place(self) -> Place:
+    def place(self) -> PartitionKey:
         """The topic and partition."""
         return self.progress.place
 
@@ -161,9 +161,9 @@ class GroupStatus(NamedTuple):
         return self.status in (None, Status.INACTIVE) and any(each.is_unchecked for each in self.partitions)
 
     @property
-    def doubts(self) -> dict[Doubt, list[Place]]:
+    def doubts(self) -> dict[Doubt, list[PartitionKey]]:
         """The partitions that could not be checked, by reason, in the order of `Doubt`."""
-        found: dict[Doubt, list[Place]] = {doubt: [] for doubt in Doubt}
+        found: dict[Doubt, list[PartitionKey]] = {doubt: [] for doubt in Doubt}
         for each in self.partitions:
             if each.is_unchecked:
                 found[_doubt_of(each, self.unreadable)].append(each.place)
@@ -176,7 +176,7 @@ class GroupStatus(NamedTuple):
         return sorted(inactive) if self.described.members else []
 
     @property
-    def overlooked(self) -> list[Place]:
+    def overlooked(self) -> list[PartitionKey]:
         """The partitions with waiting records that no member is assigned, although members read their topic."""
         return [
             each.place for each in self.partitions if each.is_overlooked and (each.lag or each.is_uncommitted)

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, Description
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.progress.lag import Progress, assigned_places, has_member, known_lag
 from kbroker.client.progress.unread import Unread
+from kbroker.model import PartitionKey
 
 # If two observations are further apart than this and share no member, the history is reset, because the group may
 # have been empty in between.
@@ -50,7 +50,7 @@ class GroupWatch:
     """Remembers the observations of one group, to measure how long each partition has gone without progress."""
 
     def __init__(self) -> None:
-        self._seen: dict[Place, _Seen] = {}
+        self._seen: dict[PartitionKey, _Seen] = {}
 
     def add(
         self, now: float, described: Description, rows: Sequence[tuple[Progress, Unread | None]]
@@ -118,7 +118,7 @@ class LagRate:
 
     def __init__(self) -> None:
         self._samples: deque[_Sample] = deque()
-        self._offsets: dict[Place, int | None] = {}
+        self._offsets: dict[PartitionKey, int | None] = {}
 
     def add(self, now: float, rows: Sequence[Progress]) -> float | None:
         """Record an observation of all the group's partitions, and return the rate, or None if it is too early to tell."""

@@ -29,11 +29,12 @@ from kbroker.client.admin.group_kinds import (
 )
 from kbroker.client.admin.groups import committed, committed_of_all, describe_listed
 from kbroker.client.admin.share_offsets import start_offsets
-from kbroker.client.admin.topics_and_configs import LATEST, Place, known_offsets
+from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, GivenUp
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.groups import ListedGroup
 
 # The maximum number of groups in one request. A larger request would delay the broker's other clients.
@@ -57,7 +58,7 @@ class Progress(NamedTuple):
     is_hidden: bool = False  # whether the user may not describe the topic, and so cannot see its offsets
 
     @property
-    def place(self) -> Place:
+    def place(self) -> PartitionKey:
         """The topic and partition."""
         return self.topic or "", self.partition or 0
 
@@ -78,15 +79,17 @@ class _Told(NamedTuple):
     """The results of batched describe and OffsetFetch requests, by group id."""
 
     described: dict[str, Description]
-    committed: dict[str, dict[Place, int]]
+    committed: dict[str, dict[PartitionKey, int]]
 
 
 class _Offsets(NamedTuple):
     """A group's description and offsets, before the end offsets are looked up."""
 
     described: Description
-    committed: Mapping[Place, int | None]  # includes assigned partitions without a commit, as None
-    counted: Mapping[Place, int | None] | None = None  # a share group's lags, which the brokers compute
+    committed: Mapping[PartitionKey, int | None]  # includes assigned partitions without a commit, as None
+    counted: Mapping[PartitionKey, int | None] | None = (
+        None  # a share group's lags, which the brokers compute
+    )
 
 
 def total_lag(rows: list[Progress]) -> int | None:
@@ -102,7 +105,7 @@ def known_lag(lags: Iterable[int | None]) -> tuple[int | None, int]:
     return sum(known) if known else None, len(lags) - len(known)
 
 
-def assigned_places(described: Description) -> set[Place] | None:
+def assigned_places(described: Description) -> set[PartitionKey] | None:
     """Return the partitions that the group's members have or are about to get, or None if they are unknown.
 
     They are unknown while an assignment is being computed, and in a classic group whose assignments cannot be decoded.
@@ -114,7 +117,7 @@ def assigned_places(described: Description) -> set[Place] | None:
     return places if is_settled and (places or described.kind != CLASSIC) else None
 
 
-def has_member(place: Place, assigned: set[Place] | None) -> bool:
+def has_member(place: PartitionKey, assigned: set[PartitionKey] | None) -> bool:
     """Return whether a member may be reading a partition. `assigned` is the result of `assigned_places`."""
     return assigned is None or place in assigned
 
@@ -232,10 +235,10 @@ async def _ask_together(cluster: Cluster, groups: Sequence[ListedGroup]) -> _Tol
 
 
 async def _offsets_of(
-    cluster: Cluster, described: Description, known: Mapping[Place, int] | None = None
+    cluster: Cluster, described: Description, known: Mapping[PartitionKey, int] | None = None
 ) -> _Offsets:
     """Fetch a group's committed offsets, unless they are already `known`. For a share group, fetch its start offsets."""
-    offsets: dict[Place, int | None] = {
+    offsets: dict[PartitionKey, int | None] = {
         place: None for member in described.members for place in member.assigned
     }
     if described.kind == SHARE:
@@ -248,7 +251,10 @@ async def _offsets_of(
 
 
 def _rows(
-    offsets: _Offsets, places: Iterable[Place], ends: Mapping[Place, int], hidden: Container[str]
+    offsets: _Offsets,
+    places: Iterable[PartitionKey],
+    ends: Mapping[PartitionKey, int],
+    hidden: Container[str],
 ) -> list[Progress]:
     owners, rows = _owners(offsets.described), []
     for place in sorted(places):
@@ -264,12 +270,12 @@ def _rows(
     return rows
 
 
-def _owners(described: Description) -> dict[Place, tuple[str, str, str]]:
+def _owners(described: Description) -> dict[PartitionKey, tuple[str, str, str]]:
     """Return the member id, client id and host for each assigned partition.
 
     Several share group members are comma-separated.
     """
-    owners: dict[Place, tuple[str, str, str]] = {}
+    owners: dict[PartitionKey, tuple[str, str, str]] = {}
     for member in described.members:
         for place in member.assigned:
             id, client, host = member.member_id, member.client_id, member.client_host

@@ -17,11 +17,11 @@ from typing import NamedTuple, TypeGuard
 
 from kbroker.client.admin.groups import committed, describe_group, pending_in_transactions
 from kbroker.client.admin.partial_changes import listed_places
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import RETRY_SECONDS_MAX, Cluster
 from kbroker.client.errors import ClientError, raise_error
 from kbroker.client.progress.resets import effect_of_move
 from kbroker.errors import KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import (
     RESET_RESPONSE_SECONDS,
     ResetAction,
@@ -63,7 +63,7 @@ class Outcome(NamedTuple):
 
     is_final: bool
     summary: str
-    partitions: dict[Place, PartitionOutcome]
+    partitions: dict[PartitionKey, PartitionOutcome]
 
     @property
     def is_verified(self) -> bool:
@@ -89,7 +89,7 @@ class Started:
 
     group: str
     id: str
-    moves: dict[Place, Move]
+    moves: dict[PartitionKey, Move]
     # The coordinator's last report after the write. A new coordinator knows nothing about the reset.
     written: list[ResetPartition] = field(default_factory=list)
     # The monotonic time at which the write, or the latest fetch of a new offset, was first seen.
@@ -152,7 +152,7 @@ async def _poll(cluster: Cluster, started: Started) -> Outcome:
     return _cut_off(summary, started, _all(started, Result.UNKNOWN, text))
 
 
-def _cut_off(summary: str, started: Started, partitions: dict[Place, PartitionOutcome]) -> Outcome:
+def _cut_off(summary: str, started: Started, partitions: dict[PartitionKey, PartitionOutcome]) -> Outcome:
     """Return the outcome of a reset without a confirmed write, whose rebalances may have restarted its partitions."""
     for (topic, index), move in started.moves.items():
         if move.old is not None:
@@ -169,7 +169,7 @@ def _cut_off(summary: str, started: Started, partitions: dict[Place, PartitionOu
     return Outcome(True, summary, partitions)
 
 
-def _all(started: Started, result: Result, text: str) -> dict[Place, PartitionOutcome]:
+def _all(started: Started, result: Result, text: str) -> dict[PartitionKey, PartitionOutcome]:
     return {place: PartitionOutcome(*move, result, text) for place, move in started.moves.items()}
 
 
@@ -332,7 +332,7 @@ def _judge_unreported(move: Move, current: int | None) -> tuple[Result, str]:
     )
 
 
-def _verdict(group: str, partitions: dict[Place, PartitionOutcome]) -> str:
+def _verdict(group: str, partitions: dict[PartitionKey, PartitionOutcome]) -> str:
     total = counted(len(partitions), "partition")
     if failed := sum(each.result is not Result.VERIFIED for each in partitions.values()):
         return f"the offsets of group {group} were written, but the reset is not verified in {failed:,} of {total}"
@@ -362,5 +362,5 @@ def _fetches(reported: list[ResetPartition]) -> int:
     return sum(each.is_fetched for each in reported)
 
 
-def _place(reported: ResetPartition) -> Place:
+def _place(reported: ResetPartition) -> PartitionKey:
     return reported.topic, reported.partition

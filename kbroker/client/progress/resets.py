@@ -8,10 +8,11 @@ from typing import NamedTuple
 from kbroker.client.admin.group_kinds import CLASSIC, DEAD, SHARE, Description
 from kbroker.client.admin.groups import committed, describe_group
 from kbroker.client.admin.positions import Position, offsets_of, within_logs
-from kbroker.client.admin.topics_and_configs import Place, is_denied
+from kbroker.client.admin.topics_and_configs import is_denied
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, Denied
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.security.acls import Operation
 
 IDLE_STATES = ("Empty", "Dead")
@@ -32,17 +33,19 @@ class NoSuchGroup(NothingCommitted):
 class Reset(NamedTuple):
     """The plan of a reset."""
 
-    old: dict[Place, int]  # all of the group's committed offsets before the reset
-    new: dict[Place, int]
-    asked: dict[Place, int]  # the explicitly requested offsets, which `new` clamps to each partition's log
+    old: dict[PartitionKey, int]  # all of the group's committed offsets before the reset
+    new: dict[PartitionKey, int]
+    asked: dict[
+        PartitionKey, int
+    ]  # the explicitly requested offsets, which `new` clamps to each partition's log
     obstacle: str | None
     notices: list[str]  # messages about skipped topics, and what a share group loses
     creates_group: bool
     has_members: bool
     # The partitions for which the user must choose a position before a running group can be reset.
-    uncommitted: Sequence[Place] = ()
+    uncommitted: Sequence[PartitionKey] = ()
 
-    def effect(self, place: Place) -> str:
+    def effect(self, place: PartitionKey) -> str:
         """Describe which offsets of a partition the reset skips or repeats."""
         return effect_of_move(self.old.get(place), self.new[place])
 
@@ -59,7 +62,7 @@ def effect_of_move(old: int | None, new: int) -> str:
 
 
 async def plan_reset(
-    cluster: Cluster, group: str, wanted: Sequence[Place] | None, to: Position | int
+    cluster: Cluster, group: str, wanted: Sequence[PartitionKey] | None, to: Position | int
 ) -> Reset:
     """Plan a reset to a position, or a shift by a number of offsets.
 
@@ -94,7 +97,7 @@ async def plan_reset(
     return Reset(old, new, asked, obstacle, notices, is_new, has_members=obstacle is not None)
 
 
-async def check_topics(cluster: Cluster, group: str, places: Iterable[Place]) -> dict[str, str]:
+async def check_topics(cluster: Cluster, group: str, places: Iterable[PartitionKey]) -> dict[str, str]:
     """Return the id of each topic of a reset, or raise Denied if the user may not read one of the topics.
 
     The coordinator would reject only the offsets of that topic, and would move the group in the other topics.
@@ -110,7 +113,9 @@ async def check_topics(cluster: Cluster, group: str, places: Iterable[Place]) ->
     return {each.name or "": each.topic_id.hex() for each in topics}
 
 
-async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping[Place, int]) -> list[str]:
+async def _notices_of_dropped_letters(
+    cluster: Cluster, group: str, new: Mapping[PartitionKey, int]
+) -> list[str]:
     from kbroker.client.progress.dead_letters import dead_letters_of
 
     letters = await dead_letters_of(cluster, group)
@@ -123,7 +128,9 @@ async def _notices_of_dropped_letters(cluster: Cluster, group: str, new: Mapping
     ]
 
 
-def shifted(wanted: Sequence[Place], committed: Mapping[Place, int], shift: int) -> dict[Place, int]:
+def shifted(
+    wanted: Sequence[PartitionKey], committed: Mapping[PartitionKey, int], shift: int
+) -> dict[PartitionKey, int]:
     """Return the committed offsets of the wanted partitions plus `shift`."""
     for topic, partition in wanted:
         if (topic, partition) not in committed:

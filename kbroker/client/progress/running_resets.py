@@ -18,12 +18,12 @@ from collections.abc import Mapping, Sequence
 
 from kbroker.client.admin.partial_changes import listed_places
 from kbroker.client.admin.positions import END, Position, offsets_of
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, Disconnected
 from kbroker.client.progress.reset_outcomes import Move, Started, ask_coordinator
 from kbroker.client.progress.resets import Reset, effect_of_move
 from kbroker.errors import KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import (
     RESET_PARTITIONS_MAX,
     RESET_RESPONSE_SECONDS,
@@ -91,7 +91,7 @@ async def plan_running_reset(
 
 
 async def start_running_reset(
-    cluster: Cluster, group: str, old: Mapping[Place, int], new: Mapping[Place, int]
+    cluster: Cluster, group: str, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]
 ) -> Started:
     """Start to move a running group from the previewed offsets `old` to `new`, and return without waiting.
 
@@ -129,14 +129,14 @@ async def start_running_reset(
 
 
 async def _validate(
-    cluster: Cluster, group: str, old: Mapping[Place, int], new: Mapping[Place, int]
+    cluster: Cluster, group: str, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]
 ) -> ResetRunningGroupResponse | None:
     request = _request(ResetAction.VALIDATE, group, old, new)
     return await cluster.retry(lambda: ask_coordinator(cluster, request))
 
 
 def _request(
-    action: ResetAction, group: str, old: Mapping[Place, int], new: Mapping[Place, int]
+    action: ResetAction, group: str, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]
 ) -> ResetRunningGroupRequest:
     offsets = [
         ResetOffset(topic=place[0], partition=place[1], offset=offset, previewed_offset=old.get(place, -1))
@@ -147,7 +147,7 @@ def _request(
 
 async def _split_uncommitted(
     cluster: Cluster, response: ResetRunningGroupResponse
-) -> tuple[list[Place], list[Place]]:
+) -> tuple[list[PartitionKey], list[PartitionKey]]:
     """Return the uncommitted partitions that have never held a record, and those that have."""
     places = sorted((each.topic, each.partition) for each in response.uncommitted)
     if not places:
@@ -167,7 +167,7 @@ def _obstacle_in(response: ResetRunningGroupResponse, group: str) -> str | None:
 
 
 def _refusal(
-    response: ResetRunningGroupResponse, started: Started, never_written: Sequence[Place]
+    response: ResetRunningGroupResponse, started: Started, never_written: Sequence[PartitionKey]
 ) -> ClientError:
     if obstacle := _obstacle_in(response, started.group):
         return ClientError(obstacle)
@@ -183,7 +183,7 @@ def _refusal(
     return OutdatedPreview(f"group {started.group} has already passed the new offset: {'; '.join(passed)}")
 
 
-def _may_skip(group: str, places: Sequence[Place]) -> str:
+def _may_skip(group: str, places: Sequence[PartitionKey]) -> str:
     return (
         f"group {group} has no committed offset in {listed_places(places)}, so the rebalances of the reset "
         "could make its consumers skip records there"

@@ -26,14 +26,7 @@ from contextlib import aclosing, suppress
 from typing import NamedTuple
 
 from kbroker.client.admin.isolation import READ_COMMITTED
-from kbroker.client.admin.topics_and_configs import (
-    EARLIEST,
-    LATEST,
-    Place,
-    is_denied,
-    known_offsets,
-    offsets_at,
-)
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, is_denied, known_offsets, offsets_at
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.log_reader import Bounds, LogReader
 from kbroker.client.decoding.records import RecordDecoder
@@ -41,6 +34,7 @@ from kbroker.client.errors import ClientError
 from kbroker.client.search.browsing import Browser, Entry
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.security.acls import Operation
 
 # The maximum bytes per Fetch. The broker always returns the first batch in full, and that is usually all that is needed.
@@ -54,7 +48,7 @@ BYTES_PER_BROKER = 16 << 20
 # The maximum number of concurrent reads from one leader, and so of the responses by which it can exceed that limit.
 READS_AT_ONCE_MAX = 16
 
-Spot = tuple[Place, int]  # a partition and a committed offset in it
+Spot = tuple[PartitionKey, int]  # a partition and a committed offset in it
 
 
 class Budget(NamedTuple):
@@ -90,7 +84,7 @@ class Lookup(NamedTuple):
     unread: dict[Spot, Unread]
     recent: set[Spot]
     unreadable: set[str]  # topics for which the user has no READ permission
-    empty: set[Place]  # partitions without a committed offset whose records have all been deleted
+    empty: set[PartitionKey]  # partitions without a committed offset whose records have all been deleted
 
 
 async def look_up(
@@ -99,7 +93,7 @@ async def look_up(
     budget: Budget,
     recent_ms: range,
     *,
-    uncommitted: Mapping[Place, int],
+    uncommitted: Mapping[PartitionKey, int],
     keep_records: bool = False,
 ) -> Lookup:
     """Fetch the first record at or after each committed offset in `wanted`.
@@ -204,7 +198,7 @@ def _by_urgency(wanted: Iterable[Wanted], recent: set[Spot]) -> list[Wanted]:
     return list({each.spot: each for _, each in ranked}.values())
 
 
-async def _readers(cluster: Cluster, ends: Mapping[Place, int]) -> dict[str, LogReader]:
+async def _readers(cluster: Cluster, ends: Mapping[PartitionKey, int]) -> dict[str, LogReader]:
     """Return a `LogReader` for each topic, using two requests in total. `LogReader.open` would send three per topic."""
     starts, stables = await all_of(
         [

@@ -34,7 +34,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin import topics_and_configs
 from kbroker.client.admin.topic_description import cleanup_policy
-from kbroker.client.admin.topics_and_configs import LATEST, Place
+from kbroker.client.admin.topics_and_configs import LATEST
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
 from kbroker.client.producing.transactional_producer import Fenced, TransactionalProducer
@@ -48,6 +48,7 @@ from kbroker.client.resending.trust import Targets, is_committed, required_dead_
 from kbroker.client.search.browsing import Browser, Entry
 from kbroker.client.tasks import all_of, each_result
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol import compression
 from kbroker.text.sizes import counted
 
@@ -66,7 +67,7 @@ class Job(NamedTuple):
     outcome: Outcome
     letter: Stub
     entry: Entry  # the original record, or the dead letter without its headers
-    place: Place
+    place: PartitionKey
 
 
 class Run:
@@ -277,7 +278,7 @@ class Run:
 
     async def _send_round(self, jobs: list[Job]) -> list[Key]:
         """Resend records in one transaction, and return the `Key` of each record that the brokers accepted."""
-        by_place: dict[Place, list[Job]] = defaultdict(list)
+        by_place: dict[PartitionKey, list[Job]] = defaultdict(list)
         for job in jobs:
             by_place[job.place].append(job)
         ends = await topics_and_configs.offsets_at(self._cluster, dict.fromkeys(by_place, LATEST))
@@ -308,7 +309,7 @@ class Run:
             producer_epoch=self._producer.epoch,
         )
 
-    async def _append_jobs(self, place: Place, jobs: list[Job]) -> dict[Key, KafkaError]:
+    async def _append_jobs(self, place: PartitionKey, jobs: list[Job]) -> dict[Key, KafkaError]:
         # Use the current time, because retention could immediately delete a record with its old timestamp. Keep the
         # compression, because the record may fit within the size limit only when compressed.
         now_ms = self._now_ms()

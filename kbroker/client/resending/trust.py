@@ -17,7 +17,6 @@ from typing import NamedTuple
 from kbroker.client.admin.group_kinds import SHARE
 from kbroker.client.admin.groups import describe_group
 from kbroker.client.admin.share_offsets import start_offsets
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.log_reader import Kind
 from kbroker.client.errors import ClientError
@@ -25,13 +24,14 @@ from kbroker.client.progress.dead_letters import DeadLetters, Letter, Original, 
 from kbroker.client.resending.receipts import count_partitions
 from kbroker.client.search.browsing import Entry
 from kbroker.client.tasks import each_result
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import DescribeDeadLettersRequest
 
 
 class Targets(NamedTuple):
     """The partitions to which a share group's failed records may be resent."""
 
-    read: frozenset[Place]  # the partitions in which the group has a start offset
+    read: frozenset[PartitionKey]  # the partitions in which the group has a start offset
     counts: Mapping[str, int]  # partition counts of the topics in `read` to which dead letters refer
 
     @classmethod
@@ -43,7 +43,7 @@ class Targets(NamedTuple):
         counts = each_result(lambda topic: count_partitions(cluster, topic), sorted(topics))
         return cls(read, {topic: count async for topic, count in counts})
 
-    def place_for(self, original: Original) -> Place | None:
+    def place_for(self, original: Original) -> PartitionKey | None:
         """Return the partition to which a failed record is resent, or None if the group does not read that partition."""
         count = self.counts.get(original.topic, 0)
         # Wrap the partition number, because the topic may have been recreated with fewer partitions.

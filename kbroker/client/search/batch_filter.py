@@ -10,10 +10,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.search.record_filters import ByExpression, ByHeader, ByShownKey, ByText, Combined, Filter
+from kbroker.model import PartitionKey
 from kbroker.protocol.record import Record
 
 
@@ -48,12 +48,12 @@ class Search:
         self,
         criteria: Criteria,
         decoder_of: Callable[[str], RecordDecoder],
-        on_unjudged: Callable[[Place, Record], None],
+        on_unjudged: Callable[[PartitionKey, Record], None],
     ) -> None:
         self._criteria, self._decoder_of, self._on_unjudged = criteria, decoder_of, on_unjudged
         self._place, self._filter = ("", 0), criteria.filter(decoder_of(""))
 
-    def begin(self, place: Place) -> None:
+    def begin(self, place: PartitionKey) -> None:
         """Prepare to filter one partition's batches from one response.
 
         A new decoder is created, so that failed schema lookups are retried.

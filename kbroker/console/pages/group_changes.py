@@ -12,7 +12,6 @@ from starlette.responses import Response
 from kbroker.client.admin import groups
 from kbroker.client.admin.position_text import text_of
 from kbroker.client.admin.positions import BEGINNING, END
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.preview.deletions import plan_group_deletion
 from kbroker.client.progress.resets import (
@@ -29,6 +28,7 @@ from kbroker.console.page import INT32_MAX, INT64_MAX, Page
 from kbroker.console.pages import running_resets
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import position_of
+from kbroker.model import PartitionKey
 from kbroker.text.sizes import counted
 
 _FIELDS = ("to", "by", "topic", "partition", "uncommitted")
@@ -83,11 +83,11 @@ async def reset(page: Page) -> Response:
     )
 
 
-def _encoded(offsets: Mapping[Place, int]) -> str:
+def _encoded(offsets: Mapping[PartitionKey, int]) -> str:
     return msgspec.json.encode([(*place, at) for place, at in offsets.items()]).decode()
 
 
-def _decoded(page: Page, field: str) -> dict[Place, int]:
+def _decoded(page: Page, field: str) -> dict[PartitionKey, int]:
     try:
         offsets = msgspec.json.decode(page.fields.get(field, ""), type=_Previewed)
     except msgspec.DecodeError:
@@ -96,7 +96,7 @@ def _decoded(page: Page, field: str) -> dict[Place, int]:
 
 
 async def _declare(
-    page: Page, old: Mapping[Place, int], new: Mapping[Place, int], *, is_running: bool
+    page: Page, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int], *, is_running: bool
 ) -> None:
     """Tie the confirmation to the reset's topics, and to the offsets from which it moves a stopped group.
 
@@ -124,7 +124,7 @@ async def _plan(page: Page) -> Reset:
     )
 
 
-async def _chosen(page: Page) -> list[Place] | None:
+async def _chosen(page: Page) -> list[PartitionKey] | None:
     topic = page.text("topic")
     if not topic:
         if page.text("partition"):

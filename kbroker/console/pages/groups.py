@@ -14,7 +14,6 @@ from starlette.responses import Response
 from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.admin.groups import describe_group, list_groups
 from kbroker.client.admin.share_retries import Retries, retries_of
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.errors import ClientError
 from kbroker.client.monitoring.open_transactions import Hold, holds
 from kbroker.client.progress.dead_letters import (
@@ -40,6 +39,7 @@ from kbroker.console.page import Missing, Page
 from kbroker.console.pages.selection import decoder_of
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.dead_letter_headers import GROUP as GROUP_HEADER
 from kbroker.protocol.messages.groups import ListedGroup
 
@@ -198,7 +198,7 @@ async def show(page: Page) -> Response:
         return each.is_marked or has_lost_records or bool(each.lag and not described.members)
 
     behind = sorted(filter(is_explained, total.partitions), key=urgency)
-    held: dict[Place, Hold] = {}
+    held: dict[PartitionKey, Hold] = {}
     with suppress(TimeoutError):
         async with asyncio.timeout(HOLDS_SECONDS):
             ends = {each.place: each.progress.end or 0 for each in behind}

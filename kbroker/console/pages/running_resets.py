@@ -14,7 +14,6 @@ from functools import partial
 
 from starlette.responses import Response
 
-from kbroker.client.admin.topics_and_configs import Place
 from kbroker.client.cluster import Cluster
 from kbroker.client.progress.reset_outcomes import outcome_of
 from kbroker.client.progress.resets import effect_of_move
@@ -22,12 +21,13 @@ from kbroker.client.progress.running_resets import start_running_reset
 from kbroker.console.display import address
 from kbroker.console.memory import Observations
 from kbroker.console.page import Missing, Page
+from kbroker.model import PartitionKey
 
 # The time for one poll, which leaves time to render a page that tries again.
 POLL_SECONDS_MAX, REFRESH_SECONDS = 5.0, 2
 
 
-async def start(page: Page, old: Mapping[Place, int], new: Mapping[Place, int]) -> Response:
+async def start(page: Page, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]) -> Response:
     """Start the previewed reset, and redirect to its page. Raises OutdatedPreview if it needs a new preview."""
     observed = page.observed
     started = await start_running_reset(page.cluster, page.name, old, new)

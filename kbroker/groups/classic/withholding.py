@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kbroker.errors import ProtocolError
-from kbroker.groups.committed_offsets import PartitionKey
 from kbroker.groups.events import MemberRecord
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages import consumer_protocol as m
 
 PLACEHOLDER = MemberRecord(

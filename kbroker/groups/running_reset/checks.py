@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState
 from kbroker.groups.classic.subscriptions import topics_of
-from kbroker.groups.committed_offsets import PartitionKey, is_of_other_topic
+from kbroker.groups.committed_offsets import is_of_other_topic
 from kbroker.groups.events import Offset
 from kbroker.groups.group import Group
 from kbroker.groups.kinds import SHARE, STREAMS
 from kbroker.groups.running_reset.members import Holding, holders, holdings
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import ResetPartition, ResetRunningGroupRequest, ResetState
 
 if TYPE_CHECKING:

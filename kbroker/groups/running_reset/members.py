@@ -9,11 +9,11 @@ from kbroker.errors import ProtocolError
 from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.classic.members import Member
 from kbroker.groups.classic.withholding import assigned
-from kbroker.groups.committed_offsets import PartitionKey
 from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.member import Profile
 from kbroker.groups.group import Group
 from kbroker.groups.topic_catalog import TopicCatalog
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import ResetMember
 
 

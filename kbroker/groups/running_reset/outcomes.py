@@ -11,9 +11,9 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kbroker.groups.committed_offsets import PartitionKey
 from kbroker.groups.events import Commit, FetchedOffsets, Fetcher
 from kbroker.groups.running_reset.members import Holding, holders
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import ResetMember, ResetPartition
 
 

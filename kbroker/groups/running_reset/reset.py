@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING
 
 from kbroker.cooperative import Awaited, Steps, Work, as_long_as, slices
 from kbroker.errors import ErrorCode
-from kbroker.groups.committed_offsets import PartitionKey
 from kbroker.groups.events import Commit, CommitResult, FetchedOffsets, Fetcher, Offset
 from kbroker.groups.running_reset.checks import Verdict, latest_offsets
 from kbroker.groups.running_reset.members import holdings
 from kbroker.groups.running_reset.outcomes import Outcomes
 from kbroker.groups.running_reset.revocation import CannotWithhold, Revocation
+from kbroker.model import PartitionKey
 from kbroker.observe import logs
 from kbroker.protocol.messages.own import RESET_TIMEOUT_SECONDS, ResetState
 from kbroker.seams import Timer

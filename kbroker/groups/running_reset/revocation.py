@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 from kbroker.groups.classic.group import ClassicGroup, GroupState
 from kbroker.groups.classic.withholding import ClassicWithholding
-from kbroker.groups.committed_offsets import PartitionKey
 from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.withholding import ConsumerWithholding
 from kbroker.groups.events import Withhold
 from kbroker.groups.group import Group
 from kbroker.groups.running_reset.checks import UNDECODABLE, why_unsupported
 from kbroker.groups.running_reset.members import holdings
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import RESET_RESPONSE_SECONDS
 
 if TYPE_CHECKING:

@@ -12,14 +12,13 @@ from kbroker.bucket.restore.reads import batches_of
 from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState
 from kbroker.groups.records import OffsetEntry, read_record
+from kbroker.model import PartitionKey
 from kbroker.protocol.markers import ABORT, marker_in
 from kbroker.protocol.records import Record, RecordBatch, decode_records
 from kbroker.transactions.machine import OPEN, Status
 from kbroker.transactions.records import read_state
 from tests.sim.checks.history import History
 from tests.sim.world.scheduler import require
-
-Place = tuple[str, int]
 
 
 class SavedLog(NamedTuple):
@@ -70,7 +69,7 @@ class Saved:
         self.point = point_in(objects, number)
         self.state = ClusterState.restore(self.point.state)
         entries = {entry.key: entry for entry in self.point.entries}
-        self.logs: dict[Place, SavedLog] = {}
+        self.logs: dict[PartitionKey, SavedLog] = {}
         for topic, index, _ in self.state.partitions():
             entry = entries.get((topic.id, index), PartitionEntry(topic.id, index))
             self.logs[topic.name, index] = SavedLog(entry, list(_batches(objects, entry)))
@@ -113,12 +112,14 @@ def check_log(log: SavedLog, history: History, who: str, *, is_pruned: bool) -> 
         history.require(expected == found, "a key has the wrong value", f"{who} has {found}, not {expected}")
 
 
-def committed_ends(histories: Mapping[Place, History]) -> list[tuple[Place, History, int]]:
+def committed_ends(histories: Mapping[PartitionKey, History]) -> list[tuple[PartitionKey, History, int]]:
     """Return the present ends of the partitions that a run never deletes, and that have no markers of transactions."""
     return [(tp, each, each.end) for tp, each in histories.items() if tp[0] in ("events", "table")]
 
 
-def check_holds(objects: Mapping[str, bytes], number: int, ends: list[tuple[Place, History, int]]) -> None:
+def check_holds(
+    objects: Mapping[str, bytes], number: int, ends: list[tuple[PartitionKey, History, int]]
+) -> None:
     """Check that a point is whole, and reaches the `committed_ends` of some moment."""
     point = point_in(objects, number)
     require(point.summary.is_whole, f"a partial point was called whole: {number}")

@@ -11,6 +11,7 @@ from math import inf
 from random import Random
 
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import AlterMovesRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication.partition import Partition
@@ -44,8 +45,6 @@ SPARED = {"table": SMALL | {"cleanup.policy": "compact"}, "archive": SMALL | {"r
 # Seconds by which the timestamps of a topic are off.
 SKEWS = {"events": 0, "backfill": -86_400, "ahead": 3000}
 
-_Key = tuple[str, int]
-
 
 class Run:
     def __init__(self, sim: SimCluster, random: Random, share: int, *, has_backup: bool) -> None:
@@ -53,14 +52,14 @@ class Run:
         self.counts: Counter[str] = Counter()
         self.is_over = False
         self.is_load_halved = False
-        self.sent_at: defaultdict[_Key, dict[int, float]] = defaultdict(dict)  # by offset
-        self.starts: Counter[_Key] = Counter()
+        self.sent_at: defaultdict[PartitionKey, dict[int, float]] = defaultdict(dict)  # by offset
+        self.starts: Counter[PartitionKey] = Counter()
         self.open_from: int | None = None  # the first offset of the open transaction
         self.saved: Counter[tuple] = Counter()  # the highest ends that a restore point has had
         self.above_at = dict.fromkeys(range(len(sim.brokers)), -inf)
-        self.holders: dict[_Key, dict[int, float]] = defaultdict(dict)  # when each last had a replica
+        self.holders: dict[PartitionKey, dict[int, float]] = defaultdict(dict)  # when each last had a replica
         self.disturbed_at = 0.0  # a disk has lost a replica, or its broker
-        self.deleted_at: dict[_Key, float] = {}  # the last deletion of each partition
+        self.deleted_at: dict[PartitionKey, float] = {}  # the last deletion of each partition
         self.segment_percent = 0.0  # of the largest so far
 
     def play(self) -> None:
@@ -197,7 +196,7 @@ class Run:
                     self._check_still_full(tp)
             await asyncio.sleep(0.1)
 
-    def _check_still_full(self, tp: _Key) -> None:
+    def _check_still_full(self, tp: PartitionKey) -> None:
         """Check that one of the disks for which a partition has just lost records is still near its share."""
         fullest = max(self._percent(self.sim[id]) for id in self._recent_holders(tp))
         require(
@@ -205,7 +204,7 @@ class Run:
             f"too much deleted: the fullest disk with {tp} uses {fullest:.0f} %",
         )
 
-    def _recent_holders(self, tp: _Key) -> list[int]:
+    def _recent_holders(self, tp: PartitionKey) -> list[int]:
         return [id for id, at in self.holders[tp].items() if self.sim.now - at < 3]
 
     def _look(self) -> None:

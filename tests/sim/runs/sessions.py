@@ -12,6 +12,7 @@ from collections import Counter, defaultdict
 from random import Random
 
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages import fetch
 from kbroker.protocol.records import split_batches
 from tests.sim.broker import SimBroker
@@ -20,8 +21,6 @@ from tests.sim.client import EARLIEST, checked, records_in
 from tests.sim.runs.stage import REPLICATED, Stage, Workload
 from tests.sim.runs.transactions import LEDGER
 from tests.sim.world.scheduler import require
-
-Place = tuple[str, int]
 
 WAIT_MS = 100
 # A broker's role may change while it handles a request, so a single empty response proves nothing.
@@ -34,7 +33,7 @@ class Session:
 
     def __init__(self) -> None:
         self.id = self.epoch = 0
-        self.sent: dict[Place, fetch.FetchPartition] = {}  # what the broker knows of each partition
+        self.sent: dict[PartitionKey, fetch.FetchPartition] = {}  # what the broker knows of each partition
 
 
 class SessionConsumer(Workload):
@@ -50,10 +49,10 @@ class SessionConsumer(Workload):
         self._sends_epochs = random.random() < 0.5
         self._reads_committed = random.random() < 0.5
         self._sessions: dict[SimBroker, Session] = defaultdict(Session)
-        self._positions: dict[Place, int] = dict.fromkeys([*REPLICATED, LEDGER], 0)
-        self._leaders: dict[Place, tuple[SimBroker, int]] = {}  # with the leader epoch
+        self._positions: dict[PartitionKey, int] = dict.fromkeys([*REPLICATED, LEDGER], 0)
+        self._leaders: dict[PartitionKey, tuple[SimBroker, int]] = {}  # with the leader epoch
         self._topic_ids: dict[str, bytes] = {}
-        self._wrongly_empty: Counter[Place] = Counter()  # responses in a row
+        self._wrongly_empty: Counter[PartitionKey] = Counter()  # responses in a row
 
     async def step(self) -> None:
         for name in self.stage.states.state.topics:
@@ -128,7 +127,7 @@ class SessionConsumer(Workload):
             ):  # a damaged replica may serve wrong records until its repair
                 self._consume(tp, data.records)
 
-    def _wanted(self, tp: Place) -> fetch.FetchPartition:
+    def _wanted(self, tp: PartitionKey) -> fetch.FetchPartition:
         return fetch.FetchPartition(
             partition=tp[1],
             current_leader_epoch=self._leaders[tp][1] if self._sends_epochs else -1,
@@ -136,7 +135,9 @@ class SessionConsumer(Workload):
             partition_max_bytes=1 << 20,
         )
 
-    def _request(self, session: Session, wanted: dict[Place, fetch.FetchPartition]) -> fetch.FetchRequest:
+    def _request(
+        self, session: Session, wanted: dict[PartitionKey, fetch.FetchPartition]
+    ) -> fetch.FetchRequest:
         changed: dict[str, list[fetch.FetchPartition]] = defaultdict(list)
         for tp, partition in wanted.items():
             if session.sent.get(tp) != partition:
@@ -159,7 +160,7 @@ class SessionConsumer(Workload):
             ],
         )
 
-    def _owed(self, broker: SimBroker, tp: Place) -> str | None:
+    def _owed(self, broker: SimBroker, tp: PartitionKey) -> str | None:
         """Return what the broker has to send for a partition, or None if it may send nothing."""
         # A broker that is shutting down lets consumers wait at a follower.
         if not broker.serving or broker.node.partitions.is_leaving:
@@ -173,7 +174,7 @@ class SessionConsumer(Workload):
         end = replica.last_stable_offset if self._reads_committed else replica.high_watermark
         return "records" if self._positions[tp] < end else None
 
-    async def _handle_error(self, tp: Place, broker: SimBroker, code: ErrorCode) -> None:
+    async def _handle_error(self, tp: PartitionKey, broker: SimBroker, code: ErrorCode) -> None:
         del self._leaders[tp]
         self.stage.counts["partitions refused in fetch sessions"] += 1
         if code == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -183,7 +184,7 @@ class SessionConsumer(Workload):
         else:
             require(code.retriable, f"fetch failed: {broker}: {tp}: {code.name}")
 
-    def _consume(self, tp: Place, data: bytes) -> None:
+    def _consume(self, tp: PartitionKey, data: bytes) -> None:
         start, end = self._positions[tp], split_batches(memoryview(data), cut_tail=True)[-1].next_offset
         records = records_in(data, start)
         require(end > start, f"fetch session stalls: {tp} was read up to {end} again")

@@ -9,6 +9,7 @@ from collections.abc import Collection
 from random import Random
 
 from kbroker.errors import ErrorCode
+from kbroker.model import PartitionKey
 from kbroker.protocol.messages.share_fetch import ShareAcknowledgeRequest
 from kbroker.share.stored import ShareKey
 from tests.sim.client import SimClient, checked
@@ -30,8 +31,6 @@ OPTIONS = {
     "group.share.delivery.count.limit": str(DELIVERIES_MAX),
 }
 
-Place = tuple[str, int]
-
 
 class SimSharer:
     """A member's requests. Each is sent once, unless it says otherwise."""
@@ -41,7 +40,7 @@ class SimSharer:
         self._epoch = 0
         self._session_epochs: dict[object, int] = defaultdict(int)  # by broker
         self._topic_ids: dict[str, bytes] = {}
-        self._followed: dict[object, Place] = {}  # by broker
+        self._followed: dict[object, PartitionKey] = {}  # by broker
 
     async def heartbeat(self, *topics: str) -> bool:
         """Return whether the member has partitions."""
@@ -52,7 +51,7 @@ class SimSharer:
         return bool(answer.assignment.topic_partitions)
 
     async def fetch(
-        self, tp: Place, at: object, records_max: int = 500, wait_ms: int = 300
+        self, tp: PartitionKey, at: object, records_max: int = 500, wait_ms: int = 300
     ) -> dict[int, int]:
         """Return the acquired offsets, each with its delivery count."""
         topics = await self._topics(tp)
@@ -75,18 +74,18 @@ class SimSharer:
             for at in range(each.first_offset, each.last_offset + 1)
         }
 
-    async def acknowledge(self, tp: Place, at: object, verdicts: dict[int, int]) -> None:
+    async def acknowledge(self, tp: PartitionKey, at: object, verdicts: dict[int, int]) -> None:
         topics = await self._topics(
             tp, *((offset, offset, kind) for offset, kind in sorted(verdicts.items()))
         )
         request = ShareAcknowledgeRequest(group_id=self.group, member_id=self.id, topics=topics)
         checked((await self._in_session(at, request)).responses[0].partitions[0])
 
-    def key(self, tp: Place) -> ShareKey:
+    def key(self, tp: PartitionKey) -> ShareKey:
         """Return the key of the group's stored state in a partition that the member has fetched."""
         return ShareKey(self.group, self._topic_ids[tp[0]], tp[1])
 
-    async def _topics(self, tp: Place, *acks: tuple[int, int, int]) -> list:
+    async def _topics(self, tp: PartitionKey, *acks: tuple[int, int, int]) -> list:
         if tp[0] not in self._topic_ids:
             self._topic_ids[tp[0]] = checked((await self.client.metadata(tp[0])).topics[0]).topic_id
         return raw_share.acknowledging(self._topic_ids[tp[0]], *acks, partition=tp[1])
@@ -97,7 +96,7 @@ class SimSharer:
         self._session_epochs[at] = request.share_session_epoch + 1
         return answer
 
-    async def start_offset(self, tp: Place) -> int:
+    async def start_offset(self, tp: PartitionKey) -> int:
         """Ask until the coordinators answer."""
         request = raw_share.describe_offsets_request(self.group, tp[0], [tp[1]])
         told = await self.client.call(
@@ -128,7 +127,7 @@ class Sharer(Workload):
     group = GROUP
     isolation_level: str | None = None
 
-    def __init__(self, stage: Stage, name: str, ledgers: dict[Place, Ledger]) -> None:
+    def __init__(self, stage: Stage, name: str, ledgers: dict[PartitionKey, Ledger]) -> None:
         super().__init__(stage, name)
         self._ledgers = ledgers
         self._ids = (f"{name}-{number}" for number in itertools.count())
@@ -138,7 +137,7 @@ class Sharer(Workload):
     async def step(self) -> None:
         await self._work(self.random.choice(list(self._ledgers)))
 
-    async def _work(self, tp: Place) -> None:
+    async def _work(self, tp: PartitionKey) -> None:
         if not self._configured:
             isolation = {"isolation_level": self.isolation_level} if self.isolation_level else {}
             request = raw_share.configure_request(self.group, auto_offset_reset="earliest", **isolation)
@@ -149,7 +148,7 @@ class Sharer(Workload):
         if await self.attempt(joining, *gone):
             await self.attempt(self._take(tp), ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST)
 
-    async def _take(self, tp: Place) -> None:
+    async def _take(self, tp: PartitionKey) -> None:
         ledger, leader = self._ledgers[tp], await self.client.leader(*tp)
         accepted = set(ledger.accepted)
         ledger.unanswered += 1
@@ -176,7 +175,7 @@ class Sharer(Workload):
         if former_replicas:
             await self._reassign(tp, former_replicas)
 
-    async def _remove_follower(self, tp: Place) -> list[int] | None:
+    async def _remove_follower(self, tp: PartitionKey) -> list[int] | None:
         """Sometimes remove a follower, and return the former replicas.
 
         The leader then stays with a higher epoch, so the share coordinator fences its next write. The reassignments of
@@ -192,14 +191,14 @@ class Sharer(Workload):
         await self._reassign(tp, [each for each in replicas if each != removed])
         return replicas
 
-    async def _reassign(self, tp: Place, replicas: list[int]) -> None:
+    async def _reassign(self, tp: PartitionKey, replicas: list[int]) -> None:
         reassigning = self.client.reassign(*tp, replicas, at=self.client.any_broker())
         await self.attempt(reassigning, ErrorCode.INVALID_REPLICA_ASSIGNMENT)
 
-    def _check_acquired(self, tp: Place, offsets: Collection[int]) -> None:
+    def _check_acquired(self, tp: PartitionKey, offsets: Collection[int]) -> None:
         """Check that the group's isolation level allows these records. The default level allows all."""
 
-    def _is_due(self, tp: Place, offset: int) -> bool:
+    def _is_due(self, tp: PartitionKey, offset: int) -> bool:
         """Tell whether the group must be given this record."""
         return offset >= min(self._ledgers[tp].deliveries, default=offset + 1)
 
@@ -230,12 +229,12 @@ class CommittedSharer(Sharer):
         super().__init__(stage, "auditor", {LEDGER: Ledger()})
         self.random = random
 
-    def _check_acquired(self, tp: Place, offsets: Collection[int]) -> None:
+    def _check_acquired(self, tp: PartitionKey, offsets: Collection[int]) -> None:
         wrong = sorted(set(offsets) - self.stage.decisions.committed[tp])
         require(not wrong, f"uncommitted record acquired: {tp}: {wrong}")
         self.stage.counts["committed records acquired"] += len(offsets)
 
-    def _is_due(self, tp: Place, offset: int) -> bool:
+    def _is_due(self, tp: PartitionKey, offset: int) -> bool:
         return super()._is_due(tp, offset) and offset in self.stage.decisions.committed[tp]
 
 
