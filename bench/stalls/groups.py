@@ -72,7 +72,9 @@ def running_reset(stage: Stage) -> None:
     start = reset(
         action=own.ResetAction.START,
         offsets=[own.ResetOffset(topic=wide.name, partition=index) for index in range(count)],
-        never_written=[own.ResetPlace(topic=wide.name, partition=count + index) for index in range(count)],
+        never_written=[
+            own.ResetTopicPartition(topic=wide.name, partition=count + index) for index in range(count)
+        ],
     )
     status, size = reset(action=own.ResetAction.STATUS), f"{count:,} partitions"
     check("the reset", own.ResetState.REVOKING, stage.measure(f"the start, {size}", start).state)

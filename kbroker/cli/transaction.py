@@ -203,10 +203,8 @@ async def _partitions(
     leaders = {
         (each.name or "", part.partition_index): part.leader_id for each in topics for part in each.partitions
     }
-    places = sorted(leaders)
-    return [place for place in places if leaders[place] >= 0], [
-        place for place in places if leaders[place] < 0
-    ]
+    tps = sorted(leaders)
+    return [tp for tp in tps if leaders[tp] >= 0], [tp for tp in tps if leaders[tp] < 0]
 
 
 @transaction.command()
@@ -289,20 +287,18 @@ async def _abort_by_id(session: Session, transactional_id: str) -> None:
     )
 
 
-async def _abort_in_partition(
-    session: Session, place: PartitionKey, start_offset: int, *, force: bool
-) -> None:
+async def _abort_in_partition(session: Session, tp: PartitionKey, start_offset: int, *, force: bool) -> None:
     async with session.cluster() as cluster:
-        found = await _abortable(cluster, place, start_offset, force=force)
+        found = await _abortable(cluster, tp, start_offset, force=force)
         where = f"offset {start_offset} of {found.topic}-{found.partition}"
         session.confirm(f"discard the records of the transaction at {where}?")
         # Check again after the prompt. An abort marker identifies only the producer, which may have begun another
         # transaction meanwhile.
         if session.will_ask:
-            found = await _abortable(cluster, place, start_offset, force=force)
+            found = await _abortable(cluster, tp, start_offset, force=force)
         await write_abort_marker(
             cluster,
-            place,
+            tp,
             producer_id=found.producer_id,
             producer_epoch=found.producer_epoch,
             coordinator_epoch=found.coordinator_epoch,
@@ -315,9 +311,9 @@ def _identity(found: transactions.Transaction) -> tuple[str, int, int, int | Non
 
 
 async def _abortable(
-    cluster: Cluster, place: PartitionKey, start_offset: int, *, force: bool
+    cluster: Cluster, tp: PartitionKey, start_offset: int, *, force: bool
 ) -> OpenTransaction:
-    found = await open_at(cluster, place, start_offset)
+    found = await open_at(cluster, tp, start_offset)
     if found.status != Status.HANGING and not force:
         raise Failure(printable(_refusal(found, cluster.commands)))
     return found

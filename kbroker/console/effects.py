@@ -43,7 +43,7 @@ async def has_override(topic: str, key: str, value: str | None, cluster: Cluster
 async def has_offsets(group: str, digest: str, cluster: Cluster) -> bool:
     """Return whether a group's committed offsets have this `offsets_digest`."""
     found = await groups.committed(cluster, group)
-    return digest == offsets_digest({place: each.offset for place, each in found.items()})
+    return digest == offsets_digest({tp: each.offset for tp, each in found.items()})
 
 
 def offsets_digest(offsets: Mapping[PartitionKey, int]) -> str:
@@ -52,6 +52,6 @@ def offsets_digest(offsets: Mapping[PartitionKey, int]) -> str:
 
 async def _record_counts(topic: str, cluster: Cluster) -> list[int | None]:
     """Return the number of offsets in each partition, or None where it is unknown."""
-    places = [(topic, part.partition_index) for part in (await cluster.topic(topic)).partitions]
-    ranges = await topics_and_configs.known_ranges(cluster, places)
-    return [len(ranges[place]) if place in ranges else None for place in places]
+    tps = [(topic, part.partition_index) for part in (await cluster.topic(topic)).partitions]
+    ranges = await topics_and_configs.known_ranges(cluster, tps)
+    return [len(ranges[tp]) if tp in ranges else None for tp in tps]

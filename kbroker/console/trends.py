@@ -124,9 +124,7 @@ class TotalRate:
         if self._at is not None and now - self._at < INTERVAL_SECONDS_MIN:
             return
         if self._at is not None:
-            rate = sum(max(end - self._ends.get(place, end), 0) for place, end in ends.items()) / (
-                now - self._at
-            )
+            rate = sum(max(end - self._ends.get(tp, end), 0) for tp, end in ends.items()) / (now - self._at)
             is_pause = now - self._at > INTERVAL_SECONDS_MAX
             if is_pause:
                 self._trend.add_average(self._at, now, rate)

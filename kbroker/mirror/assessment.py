@@ -106,7 +106,7 @@ async def assess(
         if copy and (count := reports.own_records(copy, extents, matches_source=False)) is not None:
             counts[name] = count
     scope = scope_of(survey, extents, target.cluster.commands)
-    new = {place: each for place, each in extents.items() if with_new and place[0] in copied}
+    new = {tp: each for tp, each in extents.items() if with_new and tp[0] in copied}
     scope = scope._replace(extents={**scope.extents, **new}, own_records=counts)
     refused = {each.topic for each in topics if each.reason}
     outside = OutsideReader(source, target, mirror.topics.selection, earlier, refused)

@@ -60,17 +60,17 @@ class Comparison:
         names = [
             name for name, each in survey.verdicts.items() if not each.reason and name in survey.originals
         ]
-        places = [place for name in names for place in survey.originals[name].places]
-        unread = [place for place in places if place not in known]
+        tps = [tp for name in names for tp in survey.originals[name].tps]
+        unread = [tp for tp in tps if tp not in known]
         copied = [
             (name, index)
             for name, index in unread
             if survey.verdicts[name].state != NEW and index < survey.copies[name].partitions
         ]
         ours = dict.fromkeys(set(unread).difference(copied), (0, 0)) | await _ranges(self._target, copied)
-        theirs = await _ranges(self._source, [place for place in unread if place in ours])
-        read = {place: Extent(*each, *ours[place]) for place, each in theirs.items()}
-        return {place: known[place] for place in places if place in known} | read
+        theirs = await _ranges(self._source, [tp for tp in unread if tp in ours])
+        read = {tp: Extent(*each, *ours[tp]) for tp, each in theirs.items()}
+        return {tp: known[tp] for tp in tps if tp in known} | read
 
     async def topics(
         self,
@@ -111,7 +111,7 @@ class Comparison:
         Topics with a partition that does not respond are omitted.
         """
         readable = [each for each in topics if not each.problem and state_of(each.configs).is_readable]
-        ours = await _ranges(self._target, [place for each in readable for place in each.places])
+        ours = await _ranges(self._target, [tp for each in readable for tp in each.tps])
         matching = {
             each.name
             for each in readable
@@ -122,7 +122,7 @@ class Comparison:
         widths = {each.name: len(each.partitions) for each in originals if each.name in matching}
         shared = [(name, index) for name, index in ours if index < widths.get(name, 0)]
         theirs = dict.fromkeys(ours.keys() - shared, (0, 0)) | await _ranges(self._source, shared)
-        extents = {place: Extent(*each, *ours[place]) for place, each in theirs.items()}
+        extents = {tp: Extent(*each, *ours[tp]) for tp, each in theirs.items()}
         counts = {
             each.name: reports.own_records(each, extents, matches_source=each.name in widths)
             for each in readable
@@ -142,8 +142,8 @@ class Comparison:
         errors: dict[str, str] = {}
         earlier, self._equal_tails = self._equal_tails, set()
 
-        async def compare(place: PartitionKey) -> None:
-            (name, index), extent = place, extents[place]
+        async def compare(tp: PartitionKey) -> None:
+            (name, index), extent = tp, extents[tp]
             original, copy = survey.originals[name], survey.copies[name]
             tail = copy.id, index, min(extent.source_end, extent.copy_end)
             try:
@@ -163,7 +163,7 @@ class Comparison:
             or reports.promoted_end(survey.copies[name]) == _sum_of(survey.originals[name], extents)[0]
         )
         await in_portions(
-            compare, [at for name in settled for at in survey.copies[name].places if at in extents]
+            compare, [at for name in settled for at in survey.copies[name].tps if at in extents]
         )
         return differences, errors
 
@@ -191,7 +191,7 @@ def scope_of(survey: Survey, extents: Mapping[PartitionKey, Extent], commands: C
     names = _copies_in(survey)
     promoted = {name for name in names if survey.verdicts[name].state == TopicState.PROMOTED.value}
     return Scope(
-        {place: extents[place] for name in names for place in survey.copies[name].places if place in extents},
+        {tp: extents[tp] for name in names for tp in survey.copies[name].tps if tp in extents},
         {name: survey.originals[name].id for name in names},
         promoted,
         {
@@ -232,11 +232,11 @@ def _copies_in(survey: Survey) -> list[str]:
 
 def _sum_of(topic: Topic, extents: Mapping[PartitionKey, Extent]) -> tuple[int, int]:
     """Return the sum of a topic's end offsets at the source, and the same sum at the target."""
-    found = [extents[place] for place in topic.places if place in extents]
+    found = [extents[tp] for tp in topic.tps if tp in extents]
     return sum(each.source_end for each in found), sum(each.copy_end for each in found)
 
 
-async def _ranges(side: Side, places: list[PartitionKey]) -> dict[PartitionKey, tuple[int, int]]:
-    starts = await side.call(topics_and_configs.known_offsets, places, topics_and_configs.EARLIEST)
+async def _ranges(side: Side, tps: list[PartitionKey]) -> dict[PartitionKey, tuple[int, int]]:
+    starts = await side.call(topics_and_configs.known_offsets, tps, topics_and_configs.EARLIEST)
     ends = await side.call(topics_and_configs.known_offsets, starts, topics_and_configs.LATEST)
-    return {place: (starts[place], end) for place, end in ends.items()}
+    return {tp: (starts[tp], end) for tp, end in ends.items()}

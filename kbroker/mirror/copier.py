@@ -143,8 +143,8 @@ class Copier:
         """Replace the topics to copy. Each pair is a source topic and its copy at the target."""
         jobs = {}
         for original, copy in topics:
-            for place in original.places[: copy.partitions]:
-                job = self._jobs.get(place)
+            for tp in original.tps[: copy.partitions]:
+                job = self._jobs.get(tp)
                 if job is None or job.partition.copy.id != copy.id:
                     job = _Job(
                         PartitionCopy(
@@ -152,13 +152,13 @@ class Copier:
                             self._target,
                             original,
                             copy,
-                            place[1],
+                            tp[1],
                             since_ms=self._since_ms,
                             wall_ms=self._clock.wall_ms,
                         )
                     )
                 job.partition.configure(original)
-                jobs[place] = job
+                jobs[tp] = job
         self._job_changes += jobs != self._jobs
         self._jobs, self.stopped = jobs, {}
         self._changed.set()
@@ -170,8 +170,8 @@ class Copier:
         """
         since_ms = self._clock.wall_ms() - RECENT_MS
         return {
-            place: extent
-            for place, job in self._jobs.items()
+            tp: extent
+            for tp, job in self._jobs.items()
             if job.error is None
             and job.partition.was_checked
             and job.partition.fetched_ms >= since_ms
@@ -198,8 +198,8 @@ class Copier:
 
         `source_ends` comes from a ListOffsets request that was sent to the source cluster at `asked_ms`.
         """
-        for place in source_ends.keys() & self._jobs.keys():
-            self._jobs[place].partition.confirm(source_ends[place], asked_ms)
+        for tp in source_ends.keys() & self._jobs.keys():
+            self._jobs[tp].partition.confirm(source_ends[tp], asked_ms)
 
     async def save_notes(self, *, is_last: bool = False) -> None:
         """Store each partition's copy progress (a `Note`) in the target cluster, if the stored progress is outdated.
@@ -213,7 +213,7 @@ class Copier:
             if job.is_located
             and (note := job.partition.unsaved_note(is_last=is_last or job.error is not None)) is not None
         }
-        await notes.save(self._target, {each.place: note for each, note in due.items()})
+        await notes.save(self._target, {each.tp: note for each, note in due.items()})
         for each, note in due.items():
             each.note_saved(note)
 
@@ -223,8 +223,8 @@ class Copier:
         A partition that is not in `goals` uses the first high watermark that it fetches. Call this method only once.
         """
         self._has_goals = goals is not None
-        for place, job in self._jobs.items():
-            job.goal = (goals or {}).get(place)
+        for tp, job in self._jobs.items():
+            job.goal = (goals or {}).get(tp)
         async with self._tasks:
             while True:
                 self._changed.clear()
@@ -280,16 +280,16 @@ class Copier:
         for job in jobs:
             if job.is_busy or job.due > now:
                 continue
-            place = job.partition.place
-            if self._writing[self._target.leader_of(place).id] >= WRITING_BYTES_MAX:
+            tp = job.partition.tp
+            if self._writing[self._target.leader_of(tp).id] >= WRITING_BYTES_MAX:
                 continue
             if not job.is_located:
                 self._start_step(job, LOCATE_BYTES, partial(self._locate, job))
             elif job.partition.is_in_doubt and job.has_arrived:
                 if now >= self._paused_until:
                     self._start_step(job, 2 * READ_BYTES, partial(self._reread, job))
-            elif (leader := self._source.leader_of(place).id) < 0:
-                self._fail(job, self._source.error_at(place, ErrorCode.LEADER_NOT_AVAILABLE))
+            elif (leader := self._source.leader_of(tp).id) < 0:
+                self._fail(job, self._source.error_at(tp, ErrorCode.LEADER_NOT_AVAILABLE))
             elif leader not in self._fetching and now >= self._paused_until:
                 by_leader[leader].append(job)
         if now >= self._paused_until:
@@ -374,8 +374,7 @@ class Copier:
     def _positions(self, jobs: list[_Job], connection: Connection) -> dict[PartitionKey, FetchPosition]:
         partitions = (job.partition for job in jobs)
         return {
-            each.place: each.position(connection, self._source.leader_of(each.place).epoch)
-            for each in partitions
+            each.tp: each.position(connection, self._source.leader_of(each.tp).epoch) for each in partitions
         }
 
     def _take_results(
@@ -385,7 +384,7 @@ class Copier:
         size, idle_jobs = sum(len(each.records) for each in results.values()), []
         self._charge(size, began)
         for job in jobs:
-            fetched = results[job.partition.place]
+            fetched = results[job.partition.tp]
             if fetched.outcome is Outcome.THROTTLED:
                 job.due = self._next(BUSY_SECONDS)
                 continue
@@ -406,7 +405,7 @@ class Copier:
         self._paused_until = max(self._paused_until, began - BUSY_SECONDS) + size / self._rate
 
     def _start_step(self, job: _Job, size: int, step: Callable[[], Awaitable[None]]) -> None:
-        leader = self._target.leader_of(job.partition.place).id
+        leader = self._target.leader_of(job.partition.tp).id
 
         async def run() -> None:
             try:
@@ -433,7 +432,7 @@ class Copier:
             # Stop mirroring the topic only if the target partition is unchanged. If another mirror has appended to it, the
             # divergence check used stale data.
             if not await partition.locate():
-                await self._stop(partition.copy, f"partition {partition.place[1]}: {reason}")
+                await self._stop(partition.copy, f"partition {partition.tp[1]}: {reason}")
             return
         self.copied_bytes += size
         if size or partition.lag == 0 or job.is_done:
@@ -445,14 +444,14 @@ class Copier:
         try:
             self._charge(await partition.reread(), began)
         except Diverged as reason:
-            await self._stop(partition.copy, f"partition {partition.place[1]}: {reason}")
+            await self._stop(partition.copy, f"partition {partition.tp[1]}: {reason}")
         job.error = None
 
     async def _stop(self, copy: Topic, reason: str) -> None:
         await marks.stop(self._target, copy, reason)
         self.stopped[copy.name] = reason
         self._job_changes += 1
-        self._jobs = {place: job for place, job in self._jobs.items() if job.partition.copy.id != copy.id}
+        self._jobs = {tp: job for tp, job in self._jobs.items() if job.partition.copy.id != copy.id}
 
     def _fail(self, job: _Job, error: SideError) -> None:
         now = self._clock.monotonic()

@@ -90,9 +90,9 @@ class Mirror:
         """
         survey, source = await self.settle(), self.topics.source
         self._warn_of_surplus(survey)
-        places = [place for original, _ in survey.followed for place in original.places]
+        tps = [tp for original, _ in survey.followed for tp in original.tps]
         await self.copy_to(
-            await source.call(topics_and_configs.known_offsets, places, topics_and_configs.LATEST)
+            await source.call(topics_and_configs.known_offsets, tps, topics_and_configs.LATEST)
         )
         topics, scope = await self.compare_topics(survey)
         groups = await self.groups.sync(scope, is_last=True)
@@ -100,7 +100,7 @@ class Mirror:
         # Otherwise the group offsets that were just copied would appear newer than the topic's records.
         asked_ms = self.clock.wall_ms()
         self.copier.confirm(
-            await source.call(topics_and_configs.known_offsets, places, topics_and_configs.LATEST), asked_ms
+            await source.call(topics_and_configs.known_offsets, tps, topics_and_configs.LATEST), asked_ms
         )
         await self._save_notes(is_last=True)
         await self.left_behind.warn(groups)

@@ -133,21 +133,21 @@ class GroupFacts(NamedTuple):
     # time.
     surviving: Collection[PartitionKey] = ()
 
-    def source_offset(self, place: PartitionKey) -> int | None:
+    def source_offset(self, tp: PartitionKey) -> int | None:
         """Return the group's source offset in a partition inside or outside the scope, or None."""
-        if place in self.outside:
-            return self.outside[place].at_source
-        return self.source[place].offset if place in self.source else None
+        if tp in self.outside:
+            return self.outside[tp].at_source
+        return self.source[tp].offset if tp in self.source else None
 
-    def target_offset(self, place: PartitionKey) -> int | None:
+    def target_offset(self, tp: PartitionKey) -> int | None:
         """Return the group's target offset in a partition inside or outside the scope, or None."""
-        return self.target[place].offset if place in self.target else self.at_target.get(place)
+        return self.target[tp].offset if tp in self.target else self.at_target.get(tp)
 
 
 class Case(NamedTuple):
     """A comparison of a group's offsets in the two clusters for one partition, as input for the table in `offsets`."""
 
-    place: PartitionKey
+    tp: PartitionKey
     kind: Kind
     position: Position
     movement: Movement
@@ -157,25 +157,25 @@ class Case(NamedTuple):
 
 def cases_of(group: str, facts: GroupFacts, scope: Scope) -> Iterator[Case]:
     """Yield a `Case` for each of a group's partitions. A partition in which several positions apply yields several."""
-    places, own = sorted({*facts.source, *facts.target}), owned(facts, scope)
-    records = {name: scope.records.get(name, MISSING) for name, _ in places if name in scope.promoted}
+    tps, own = sorted({*facts.source, *facts.target}), owned(facts, scope)
+    records = {name: scope.records.get(name, MISSING) for name, _ in tps if name in scope.promoted}
     movement = movement_in(records, group, facts.at_source)
-    for place in places:
-        at_source, extent = facts.source.get(place), scope.extents[place]
-        if place[0] in scope.promoted:
-            for each in _in_promoted(group, facts, scope, place):
-                yield Case(place, Kind.PROMOTED, each, movement, _rewound(at_source, extent))
+    for tp in tps:
+        at_source, extent = facts.source.get(tp), scope.extents[tp]
+        if tp[0] in scope.promoted:
+            for each in _in_promoted(group, facts, scope, tp):
+                yield Case(tp, Kind.PROMOTED, each, movement, _rewound(at_source, extent))
         else:
-            position = _in_copy(at_source, facts.target.get(place), extent, is_own=place in own)
-            yield Case(place, Kind.FOLLOWING, position, movement, at_source and within(at_source, extent))
-    for place, outside in sorted(facts.outside.items()):
+            position = _in_copy(at_source, facts.target.get(tp), extent, is_own=tp in own)
+            yield Case(tp, Kind.FOLLOWING, position, movement, at_source and within(at_source, extent))
+    for tp, outside in sorted(facts.outside.items()):
         copied = min(outside.at_source or 0, outside.extent.source_end) if outside.extent else 0
         wanted = max(outside.start or 0, copied)
         for each in _outside(outside, wanted):
-            yield Case(place, outside.kind, each, facts.movement, Offset(wanted))
-    for place in sorted(facts.surviving):
-        kind = facts.outside[place].kind if place in facts.outside else Kind.PROMOTED
-        yield Case(place, kind, Position.SURVIVING, movement, None)
+            yield Case(tp, outside.kind, each, facts.movement, Offset(wanted))
+    for tp in sorted(facts.surviving):
+        kind = facts.outside[tp].kind if tp in facts.outside else Kind.PROMOTED
+        yield Case(tp, kind, Position.SURVIVING, movement, None)
 
 
 def share_start(offset: int, lag: int | None, earlier_end: int) -> Offset:
@@ -204,16 +204,16 @@ def owned(facts: GroupFacts, scope: Scope) -> set[PartitionKey]:
     An offset that equals the group's source offset also counts.
     """
     return {
-        place
-        for place, each in facts.target.items()
-        if place[0] not in scope.promoted
-        and place not in facts.with_epoch
+        tp
+        for tp, each in facts.target.items()
+        if tp[0] not in scope.promoted
+        and tp not in facts.with_epoch
         and (
-            each.offset in facts.written.get(place, ())
+            each.offset in facts.written.get(tp, ())
             or (
-                place in facts.source
+                tp in facts.source
                 and each.offset
-                in (facts.source[place].offset, within(facts.source[place], scope.extents[place]).offset)
+                in (facts.source[tp].offset, within(facts.source[tp], scope.extents[tp]).offset)
             )
         )
     }
@@ -253,21 +253,21 @@ def _in_copy(at_source: Offset | None, present: Offset | None, extent: Extent, *
     return Position.CAPPED if present.offset < min(at_source.offset, extent.source_end) else Position.EQUAL
 
 
-def _in_promoted(group: str, facts: GroupFacts, scope: Scope, place: PartitionKey) -> Iterator[Position]:
-    at_source, present, extent = facts.source.get(place), facts.target.get(place), scope.extents[place]
+def _in_promoted(group: str, facts: GroupFacts, scope: Scope, tp: PartitionKey) -> Iterator[Position]:
+    at_source, present, extent = facts.source.get(tp), facts.target.get(tp), scope.extents[tp]
     is_rewound = facts.choice is Choice.REWIND
     if (at_source or is_rewound) and missed_count(at_source.offset if at_source else 0, extent):
         yield Position.SKIPS
-    has_arrived = is_rewound and present == _rewound(at_source, extent) and place not in facts.finished_beyond
+    has_arrived = is_rewound and present == _rewound(at_source, extent) and tp not in facts.finished_beyond
     if present is None or (at_source and present.offset < min(at_source.offset, extent.source_end)):
         yield Position.OUTDATED
-    elif has_arrived or not _is_further(facts, scope, place):
+    elif has_arrived or not _is_further(facts, scope, tp):
         yield Position.EQUAL
     else:
         # Look for evidence that a consumer ran in the target cluster. A consumer that neither joins the group nor commits
         # a leader epoch may leave no evidence.
-        has_traces = facts.had_members or place in facts.with_epoch or place[0] in scope.produced_to
-        was_kept = scope.records.get(place[0], MISSING).keeps(group)
+        has_traces = facts.had_members or tp in facts.with_epoch or tp[0] in scope.produced_to
+        was_kept = scope.records.get(tp[0], MISSING).keeps(group)
         yield Position.CONSUMED if has_traces or was_kept else Position.FURTHER
         if not facts.at_source.offsets:
             yield Position.NO_SOURCE
@@ -297,13 +297,13 @@ def _rewound(at_source: Offset | None, extent: Extent) -> Offset:
     return within(at_source, extent._replace(copy_end=extent.source_end))
 
 
-def _is_further(facts: GroupFacts, scope: Scope, place: PartitionKey) -> bool:
-    at_source, extent, present = facts.source.get(place), scope.extents[place], facts.target[place].offset
-    if place in facts.finished_beyond and (at_source is None or present >= at_source.offset):
+def _is_further(facts: GroupFacts, scope: Scope, tp: PartitionKey) -> bool:
+    at_source, extent, present = facts.source.get(tp), scope.extents[tp], facts.target[tp].offset
+    if tp in facts.finished_beyond and (at_source is None or present >= at_source.offset):
         return True
     # An offset at the copy's log start is ambiguous. A mirror puts a group there after --since, but retention can also
     # advance the log start to a consumer's offset. So check whether a consumer has run.
-    has_run = facts.had_members or place in facts.with_epoch
+    has_run = facts.had_members or tp in facts.with_epoch
     if at_source is None:
         return present > extent.copy_start or (has_run and missed_count(0, extent) > 0)
     start = min(extent.copy_start, extent.source_start) if has_run else extent.copy_start

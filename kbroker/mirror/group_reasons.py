@@ -26,19 +26,19 @@ class Finding(NamedTuple):
     cases: Sequence[Case]
 
     @property
-    def place(self) -> PartitionKey:
+    def tp(self) -> PartitionKey:
         """The first partition, which the message uses as its example."""
-        return self.cases[0].place
+        return self.cases[0].tp
 
     @property
     def partition(self) -> str:
         """The first partition's name, as TOPIC-INDEX."""
-        return f"{self.place[0]}-{self.place[1]}"
+        return f"{self.tp[0]}-{self.tp[1]}"
 
     @property
     def topics(self) -> list[str]:
         """The distinct topics of the partitions in `cases`."""
-        return sorted({each.place[0] for each in self.cases})
+        return sorted({each.tp[0] for each in self.cases})
 
 
 def undecided(found: Finding) -> str:
@@ -47,7 +47,7 @@ def undecided(found: Finding) -> str:
     `Report` adds the advice on how to choose.
     """
     group, facts, scope, cases = found
-    differing = [each for each in cases if facts.target_offset(each.place) != facts.source_offset(each.place)]
+    differing = [each for each in cases if facts.target_offset(each.tp) != facts.source_offset(each.tp)]
     where = _where(found._replace(cases=differing or cases))
     if facts.is_excluded:
         return (
@@ -99,31 +99,29 @@ def ran_in_added(found: Finding) -> str:
 
 def misses_deleted(found: Finding) -> str:
     """Describe a group that needs records which exist only in the source cluster."""
-    (group, facts, scope, _), place = found, found.place
-    extent = scope.extents.get(place) or facts.outside[place].extent
+    (group, facts, scope, _), tp = found, found.tp
+    extent = scope.extents.get(tp) or facts.outside[tp].extent
     assert extent is not None
-    count = missed_count(facts.source_offset(place) or 0, extent)
+    count = missed_count(facts.source_offset(tp) or 0, extent)
     return (
         f"{found.partition} begins at offset {extent.copy_start} at the target, so the group would miss "
         f"{counted(count, 'offset')} that it has yet to read at the source. To skip those records, promote with "
-        f"{option_for(KEEP_GROUP, group)}. Alternatively, if {place[0]} is not in production at the target, "
+        f"{option_for(KEEP_GROUP, group)}. Alternatively, if {tp[0]} is not in production at the target, "
         "delete the "
-        f"topic there to copy it again, {loss_of_deletion(scope.own_records.get(place[0]))}"
+        f"topic there to copy it again, {loss_of_deletion(scope.own_records.get(tp[0]))}"
     )
 
 
 def out_of_reach(found: Finding) -> str:
     """Explain that a rewind would have to change an offset in a partition that is unselected or only at the target."""
     facts, state = found.facts, "has no offset"
-    if (offset := facts.target_offset(found.place)) is not None:
-        is_beyond = facts.outside[found.place].progress != offset
+    if (offset := facts.target_offset(found.tp)) is not None:
+        is_beyond = facts.outside[found.tp].progress != offset
         state = f"has advanced to {offset}{' (with some later records already processed)' * is_beyond}"
     # Do not suggest a reset for a share group that the target lacks, because it would create a consumer group.
     is_missing = facts.is_share and not facts.at_target
     hint = (
-        f"Select {found.place[0]} too"
-        if is_missing
-        else f"First run {_resets(found)}{_cost_of_bounds(found)}"
+        f"Select {found.tp[0]} too" if is_missing else f"First run {_resets(found)}{_cost_of_bounds(found)}"
     )
     return (
         f"in {found.partition} it {state}, and {REWIND_GROUP} applies only to the source's partitions of the "
@@ -134,7 +132,7 @@ def out_of_reach(found: Finding) -> str:
 def ahead_in_copy(found: Finding) -> str:
     """Describe a group whose consumer has committed in a mirrored topic that is still read-only."""
     group, facts, scope, _ = found
-    if any(place not in facts.target or place[0] in scope.promoted for place in facts.at_target):
+    if any(tp not in facts.target or tp[0] in scope.promoted for tp in facts.at_target):
         command = scope.commands.line("group delete-offsets", group, options=_topic_options(found.topics))
         hint = f"Delete only its offsets in {some_names(found.topics)} at the target, with `{command}`"
     else:
@@ -150,7 +148,7 @@ def ahead_in_copy(found: Finding) -> str:
 def ahead_unexplained(found: Finding) -> str:
     """Describe a group that is ahead of the source in a promoted topic, without evidence that a consumer ran."""
     group, facts, scope, cases = found
-    surplus = [_as_option(each.place) for each in cases if each.place not in facts.source]
+    surplus = [_as_option(each.tp) for each in cases if each.tp not in facts.source]
     if surplus:
         hint = f"run `{scope.commands.line('group delete-offsets', group, options=_topic_options(surplus))}`"
     else:
@@ -169,8 +167,8 @@ def has_members(found: Finding) -> str:
 
 def misses_uncopied(found: Finding) -> str:
     """Describe a group whose source offset is below the copy's log start offset, as can happen with --since."""
-    extent = found.scope.extents[found.place]
-    skipped = extent.copy_start - max(found.facts.source[found.place].offset, extent.source_start)
+    extent = found.scope.extents[found.tp]
+    skipped = extent.copy_start - max(found.facts.source[found.tp].offset, extent.source_start)
     return (
         f"the copy of {found.partition} begins at offset {extent.copy_start}, so the group skips {skipped:,} "
         "of the source's offsets. Let the group read them at the source first"
@@ -213,7 +211,7 @@ def _repeated(found: Finding) -> str:
     count = sum(
         (scope.extents[at].copy_end if at in facts.finished_beyond else facts.target[at].offset)
         - (facts.source_offset(at) or 0)
-        for at in (each.place for each in cases)
+        for at in (each.tp for each in cases)
     )
     return counted(count, "record")
 
@@ -223,7 +221,7 @@ def _cost_of_bounds(found: Finding) -> str:
     by_topic: dict[str, int] = {}
     for each in found.cases:
         assert each.wanted is not None
-        outside, topic = found.facts.outside[each.place], each.place[0]
+        outside, topic = found.facts.outside[each.tp], each.tp[0]
         read = max(0, (outside.at_source or 0) - each.wanted.offset)
         by_topic[topic] = min(outside.uncertain_records, by_topic.get(topic, 0) + read)
     if not (count := sum(by_topic.values())):
@@ -245,7 +243,7 @@ def _resets(found: Finding) -> str:
     by_offset: dict[int, list[str]] = {}
     for each in found.cases:
         assert each.wanted is not None
-        by_offset.setdefault(each.wanted.offset, []).append(_as_option(each.place))
+        by_offset.setdefault(each.wanted.offset, []).append(_as_option(each.tp))
     return " and ".join(
         f"`{_reset(found.scope.commands, found.group, partitions, to=str(offset))}`"
         for offset, partitions in by_offset.items()
@@ -262,15 +260,15 @@ def _topic_options(values: Iterable[str]) -> list[str]:
     return [word for each in values for word in ("--topic", each)]
 
 
-def _as_option(place: PartitionKey) -> str:
-    return f"{place[0]}:{place[1]}"
+def _as_option(tp: PartitionKey) -> str:
+    return f"{tp[0]}:{tp[1]}"
 
 
 def _where(found: Finding) -> str:
-    facts, place = found.facts, found.place
+    facts, tp = found.facts, found.tp
     ours, theirs = (
         "without an offset" if each is None else f"at {each}"
-        for each in (facts.target_offset(place), facts.source_offset(place))
+        for each in (facts.target_offset(tp), facts.source_offset(tp))
     )
-    ours += " (with some later records already processed)" * (place in facts.finished_beyond)
+    ours += " (with some later records already processed)" * (tp in facts.finished_beyond)
     return f"in {found.partition} it is {ours} on the target and {theirs} on the source"

@@ -170,11 +170,11 @@ class GroupSync:
 
         return list(filter(None, await in_portions(apply, [each for each in judgements if each.chosen])))
 
-    async def uses(self, places: Collection[PartitionKey]) -> dict[str, Use]:
+    async def uses(self, tps: Collection[PartitionKey]) -> dict[str, Use]:
         """Return the source's groups that have offsets or assignments in these partitions."""
         found_groups = await self._listed(Scope({}, {}), of_all_brokers=True)
         listed = [each.at_source for each in found_groups if each.at_source]
-        found = await in_portions(partial(self._use, places), listed)
+        found = await in_portions(partial(self._use, tps), listed)
         return {group.group_id: use for group, use in zip(listed, found, strict=True) if any(use)}
 
     async def _listed(self, scope: Scope, *, of_all_brokers: bool) -> list[_Group]:
@@ -221,12 +221,10 @@ class GroupSync:
             if not source:
                 return facts._replace(at_source=at_source), unread
         found = await self._target.call(groups.committed, group.name)
-        present = {place: each for place, each in found.items() if place in scope.extents}
-        with_epoch = {
-            place for place, each in present.items() if each.leader_epoch >= 0 and not group.is_share
-        }
+        present = {tp: each for tp, each in found.items() if tp in scope.extents}
+        with_epoch = {tp for tp, each in present.items() if each.leader_epoch >= 0 and not group.is_share}
         stored = await self._target.call(groups.committed, PREFIX + group.name) if group.has_entries else {}
-        stored = {place: each for place, each in stored.items() if place in scope.extents}
+        stored = {tp: each for tp, each in stored.items() if tp in scope.extents}
         entries = written_offsets.decoded(stored)
         may_be_copied = present.keys() - with_epoch and not group.had_members
         if not (group.at_source or entries or group.is_named or may_be_copied):
@@ -237,19 +235,19 @@ class GroupSync:
         is_in_doubt = group.had_members and not group.is_share
         return facts._replace(
             source=source,
-            target={place: Offset(each.offset, each.metadata) for place, each in present.items()},
+            target={tp: Offset(each.offset, each.metadata) for tp, each in present.items()},
             written={
-                place: (
+                tp: (
                     each.offset,
                     each.replaced,
                     *(() if is_in_doubt else each.others + each.unconditional),
                 )
-                for place, each in entries.items()
+                for tp, each in entries.items()
             },
             with_epoch=with_epoch,
             has_members=group.at_target is not None and _may_have_members(group.at_target),
             had_members=group.had_members,
-            at_target={place: each.offset for place, each in found.items()},
+            at_target={tp: each.offset for tp, each in found.items()},
             at_source=at_source,
             finished_beyond=await self._finished_beyond(group, scope, present),
         ), AtTarget(group.name, group.is_share, present, stored)
@@ -260,18 +258,18 @@ class GroupSync:
         return GroupFacts({}, {}, {}, choice=choice, is_share=group.is_share, is_excluded=is_excluded)
 
     async def _finished_beyond(
-        self, group: _Group, scope: Scope, places: Collection[PartitionKey]
+        self, group: _Group, scope: Scope, tps: Collection[PartitionKey]
     ) -> set[PartitionKey]:
         """Return the promoted partitions in which a share group has finished records beyond its start offset."""
-        promoted = {place for place in places if place[0] in scope.promoted}
+        promoted = {tp for tp in tps if tp[0] in scope.promoted}
         if not (group.is_share and promoted):
             return set()
         return {
-            place
-            for place, each in (await self._target.call(share_offsets.start_offsets, group.name)).items()
-            if place in promoted
+            tp
+            for tp, each in (await self._target.call(share_offsets.start_offsets, group.name)).items()
+            if tp in promoted
             and each.offset is not None
-            and each.offset < share_progress(each.offset, each.lag, scope.extents[place].copy_end)
+            and each.offset < share_progress(each.offset, each.lag, scope.extents[tp].copy_end)
         }
 
     async def _at_source(
@@ -284,18 +282,18 @@ class GroupSync:
         source, name, extents = self._source, group.name, scope.extents
         if group.is_share and group.at_source:
             found, progress = {}, {}
-            for place, each in (await source.call(share_offsets.start_offsets, name)).items():
-                if each.offset is not None and place in extents:
-                    found[place] = share_start(each.offset, each.lag, extents[place].source_end)
-                    progress[place] = share_progress(each.offset, each.lag, extents[place].source_end)
+            for tp, each in (await source.call(share_offsets.start_offsets, name)).items():
+                if each.offset is not None and tp in extents:
+                    found[tp] = share_start(each.offset, each.lag, extents[tp].source_end)
+                    progress[tp] = share_progress(each.offset, each.lag, extents[tp].source_end)
             return found, AtSource(progress)
         read = await source.call(groups.committed, name)
-        if is_stable and not group.is_share and (topics := {place[0] for place in read if place in extents}):
-            places = {place for place in extents if place[0] in topics}
-            stable = await source.call(groups.committed, name, places, require_stable=True)
-            read = {place: each for place, each in read.items() if place not in places} | stable
+        if is_stable and not group.is_share and (topics := {tp[0] for tp in read if tp in extents}):
+            tps = {tp for tp in extents if tp[0] in topics}
+            stable = await source.call(groups.committed, name, tps, require_stable=True)
+            read = {tp: each for tp, each in read.items() if tp not in tps} | stable
         return _within(read, extents), AtSource(
-            {place: each.offset for place, each in read.items()}, is_complete=True
+            {tp: each.offset for tp, each in read.items()}, is_complete=True
         )
 
     async def _copy(self, group: AtTarget, scope: Scope, facts: GroupFacts, note_ms: int) -> GroupFacts:
@@ -306,20 +304,18 @@ class GroupSync:
         now_ms, own = self._clock.wall_ms(), owned(facts, scope)
         changes = {} if facts.has_members else dict(offsets.judge(group.name, facts, scope).changes)
         back = {
-            place
-            for place, each in changes.items()
-            if each is None or (place in own and each.offset < facts.target[place].offset)
+            tp
+            for tp, each in changes.items()
+            if each is None or (tp in own and each.offset < facts.target[tp].offset)
         }
         if back and not await self._has_topics(scope, {topic for topic, _ in back}):
             return facts
-        wanted = {place: facts.target[place] for place in own} | changes
-        kept = {place: each for place, each in wanted.items() if each is not None}
+        wanted = {tp: facts.target[tp] for tp in own} | changes
+        kept = {tp: each for tp, each in wanted.items() if each is not None}
         stored = written_offsets.decoded(group.entries)
         entries = _entries(facts, scope, kept, stored, now_ms)
-        read_ms = min((stored[place].read_ms if place in stored else 0 for place in entries), default=now_ms)
-        is_noted = all(
-            place in stored and stored[place].offset == each.offset for place, each in kept.items()
-        )
+        read_ms = min((stored[tp].read_ms if tp in stored else 0 for tp in entries), default=now_ms)
+        is_noted = all(tp in stored and stored[tp].offset == each.offset for tp, each in kept.items())
         if changes or not is_noted or now_ms - read_ms >= note_ms:
             group = await self._writer.announce(group, entries)
         # Do not renew a share group's start offsets. They do not expire, and setting a start offset discards the
@@ -333,9 +329,9 @@ class GroupSync:
             return facts._replace(has_members=True)
         await self._writer.confirm(group, changes)
         return facts._replace(
-            target={place: each for place, each in {**facts.target, **changes}.items() if each is not None},
+            target={tp: each for tp, each in {**facts.target, **changes}.items() if each is not None},
             at_target={at: each for at, each in facts.at_target.items() if at not in changes},
-            written={place: (each.offset,) for place, each in kept.items()},
+            written={tp: (each.offset,) for tp, each in kept.items()},
             with_epoch=set(facts.with_epoch) - changes.keys(),
         )
 
@@ -347,13 +343,13 @@ class GroupSync:
         ids = await in_portions(lambda name: self._source.call(id_of, name), list(names))
         return ids == [scope.source_ids[name] for name in names]
 
-    async def _use(self, places: Collection[PartitionKey], group: ListedGroup) -> Use:
+    async def _use(self, tps: Collection[PartitionKey], group: ListedGroup) -> Use:
         try:
-            found = _within(await self._source.call(groups.committed, group.group_id), places)
+            found = _within(await self._source.call(groups.committed, group.group_id), tps)
             members = await self._assignments(group.group_id) if _may_have_members(group) else []
         except SideError as error:
             return Use({}, error=str(error))
-        is_assigned = any(place in places for each in members for place in each)
+        is_assigned = any(tp in tps for each in members for tp in each)
         return Use(found, bool(members and (found or is_assigned)))
 
     async def _assignments(self, group: str) -> list[Collection[PartitionKey]]:
@@ -394,11 +390,11 @@ def _entries(
     Each entry also lists the mirror-written offset that it replaces, so it is valid before and after the commit.
     """
     own, entries = owned(facts, scope), {}
-    for place, each in kept.items():
-        former, at_source, present = stored.get(place), facts.source.get(place), facts.target.get(place)
-        entries[place] = Written(
+    for tp, each in kept.items():
+        former, at_source, present = stored.get(tp), facts.source.get(tp), facts.target.get(tp)
+        entries[tp] = Written(
             each.offset,
-            replaced=facts.target[place].offset if place in own else each.offset,
+            replaced=facts.target[tp].offset if tp in own else each.offset,
             changed_ms=former.changed_ms if former is not None and former.offset == each.offset else now_ms,
             read_ms=now_ms,
             is_capped=at_source is not None and each.offset < at_source.offset,
@@ -408,6 +404,6 @@ def _entries(
 
 
 def _within(
-    found: Mapping[PartitionKey, groups.Committed], places: Collection[PartitionKey]
+    found: Mapping[PartitionKey, groups.Committed], tps: Collection[PartitionKey]
 ) -> dict[PartitionKey, Offset]:
-    return {place: Offset(each.offset, each.metadata) for place, each in found.items() if place in places}
+    return {tp: Offset(each.offset, each.metadata) for tp, each in found.items() if tp in tps}

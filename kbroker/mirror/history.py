@@ -147,7 +147,7 @@ async def _groups_in(
         except SideError as error:
             errors.append(error)
             return
-        if offsets := {place: each.offset for place, each in committed.items() if place[0] in topics}:
+        if offsets := {tp: each.offset for tp, each in committed.items() if tp[0] in topics}:
             found[group] = offsets
 
     await in_portions(read_group, [each for each in listed if not is_mirror_group(each)])

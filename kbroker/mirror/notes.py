@@ -44,16 +44,12 @@ async def load(target: Side, copies: Iterable[Topic], index: int | None = None) 
 
     Progress that belongs to an earlier topic with the same name is ignored.
     """
-    ids = {
-        place: each.id
-        for each in copies
-        for place in (each.places if index is None else [(each.name, index)])
-    }
+    ids = {tp: each.id for each in copies for tp in (each.tps if index is None else [(each.name, index)])}
     found = {}
-    for place, each in (await target.call(groups.committed, GROUP, ids) if ids else {}).items():
+    for tp, each in (await target.call(groups.committed, GROUP, ids) if ids else {}).items():
         with suppress(msgspec.DecodeError):  # an offset reset has overwritten the metadata
-            found[place] = msgspec.json.decode(each.metadata, type=Note)
-    return {place: note for place, note in found.items() if note.copy_id == ids[place]}
+            found[tp] = msgspec.json.decode(each.metadata, type=Note)
+    return {tp: note for tp, note in found.items() if note.copy_id == ids[tp]}
 
 
 async def load_if_allowed(target: Side, copies: Iterable[Topic]) -> dict[PartitionKey, Note]:
@@ -68,7 +64,7 @@ async def load_if_allowed(target: Side, copies: Iterable[Topic]) -> dict[Partiti
 
 def freshness(copy: Topic, notes: Mapping[PartitionKey, Note]) -> Freshness:
     """Return when the copy's slowest partition was last caught up, and when any partition was last fetched."""
-    found = [notes[place] for place in copy.places if place in notes]
+    found = [notes[tp] for tp in copy.tps if tp in notes]
     return Freshness(
         min(each.caught_up_ms for each in found) if len(found) == copy.partitions else 0,
         max((each.fetched_ms for each in found), default=0),
@@ -76,9 +72,9 @@ def freshness(copy: Topic, notes: Mapping[PartitionKey, Note]) -> Freshness:
 
 
 async def save(target: Side, notes: Mapping[PartitionKey, Note]) -> None:
-    places = list(notes)
-    for at in range(0, len(places), NOTES_PER_REQUEST):
-        some = places[at : at + NOTES_PER_REQUEST]
+    tps = list(notes)
+    for at in range(0, len(tps), NOTES_PER_REQUEST):
+        some = tps[at : at + NOTES_PER_REQUEST]
         texts = {each: msgspec.json.encode(notes[each]).decode() for each in some}
         await target.call(groups.commit, GROUP, {each: notes[each].end for each in some}, metadata=texts)
 
@@ -112,9 +108,9 @@ async def delete(target: Side, copies: Iterable[Topic]) -> None:
             raise
 
 
-async def delete_offsets(target: Side, group: str, places: Collection[PartitionKey]) -> None:
+async def delete_offsets(target: Side, group: str, tps: Collection[PartitionKey]) -> None:
     """Delete a group's offsets in these partitions. Missing offsets and a missing group are ignored."""
-    listed, errors = list(places), list[KafkaError | None]()
+    listed, errors = list(tps), list[KafkaError | None]()
     try:
         for at in range(0, len(listed), NOTES_PER_REQUEST):
             errors += (

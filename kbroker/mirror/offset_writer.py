@@ -58,9 +58,9 @@ class OffsetWriter:
 
     async def announce(self, group: AtTarget, entries: Mapping[PartitionKey, Written]) -> AtTarget:
         """Record the offsets that are about to be written, and return `group` with the updated entries."""
-        stored = {place: written_offsets.as_offset(each) for place, each in entries.items()}
+        stored = {tp: written_offsets.as_offset(each) for tp, each in entries.items()}
         await self._save(group.name, group.entries, stored)
-        added = {place: Committed(*each, -1) for place, each in stored.items()}
+        added = {tp: Committed(*each, -1) for tp, each in stored.items()}
         return group._replace(entries={**group.entries, **added})
 
     async def write(self, group: AtTarget, changes: Changes) -> None:
@@ -71,9 +71,9 @@ class OffsetWriter:
         """Record in the group's `written_offsets` entries that `changes` have been written."""
         read, entries = group.entries, written_offsets.decoded(group.entries)
         wanted: dict[PartitionKey, Offset | None] = {
-            place: None if each is None else written_offsets.as_offset(entries[place].confirmed())
-            for place, each in changes.items()
-            if place in entries
+            tp: None if each is None else written_offsets.as_offset(entries[tp].confirmed())
+            for tp, each in changes.items()
+            if tp in entries
         }
         for _ in range(CONFIRMATIONS_MAX):
             try:
@@ -83,12 +83,12 @@ class OffsetWriter:
             present = await self._target.call(groups.committed, group.name)
             others = written_offsets.decoded(read)
             wanted = {
-                place: written_offsets.as_offset(others.get(place, entries[place]).beside(each.offset))
-                for place, each in changes.items()
+                tp: written_offsets.as_offset(others.get(tp, entries[tp]).beside(each.offset))
+                for tp, each in changes.items()
                 if each is not None
-                and place in present
-                and present[place].offset == each.offset
-                and not (place in others and others[place].replaced == each.offset)
+                and tp in present
+                and present[tp].offset == each.offset
+                and not (tp in others and others[tp].replaced == each.offset)
             }
 
     async def _save(self, group: str, read: Reading, entries: Changes) -> None:

@@ -182,8 +182,8 @@ def judge(group: str, facts: GroupFacts, scope: Scope) -> Judgement:
             summary=summary,
         ),
         facts,
-        {each.place: each.wanted for each in to_set if each.kind is Kind.FOLLOWING},
-        {each.place: each.wanted for each in to_set if each.kind is Kind.PROMOTED},
+        {each.tp: each.wanted for each in to_set if each.kind is Kind.FOLLOWING},
+        {each.tp: each.wanted for each in to_set if each.kind is Kind.PROMOTED},
         [text for each, text in texts.items() if not each.state],
         any(case.kind is not Kind.FOLLOWING for each in texts if each.state for case in found[each]),
     )

@@ -66,14 +66,14 @@ class OutsideReader:
             now = AtSource(progress)
         names = {name for name, _ in (*ours, *theirs)} & self._copies.keys() & self.history.records.keys()
         movement = movement_in({name: self.history.records[name] for name in names}, group, now)
-        places = [at for at in {*ours, *theirs} if at not in scope.extents and at[0] not in self._refused]
+        tps = [at for at in {*ours, *theirs} if at not in scope.extents and at[0] not in self._refused]
         starts: Mapping[PartitionKey, int] = {}
         extents: dict[PartitionKey, Extent] = {}
         uncertain: dict[str, int] = {}
         if facts.choice is Choice.REWIND or movement is Movement.MOVED:
-            promoted = {at for name in names for at in self._copies[name].places}
+            promoted = {at for name in names for at in self._copies[name].tps}
             starts = await self._target.offsets(
-                [at for at in places if at in ours or at in promoted], topics_and_configs.EARLIEST
+                [at for at in tps if at in ours or at in promoted], topics_and_configs.EARLIEST
             )
             copied = sorted({name for name, _ in starts} & self._copies.keys())
             async for name, found in each_result(lambda name: self._extents(self._copies[name]), copied):
@@ -90,7 +90,7 @@ class OutsideReader:
                 is_hidden=at[0] not in self._target.topic_ids and not self._selection.has(at[0]),
                 uncertain_records=uncertain.get(at[0], 0),
             )
-            for at in places
+            for at in tps
         }
         return facts._replace(outside=outside, movement=movement)
 
@@ -107,7 +107,7 @@ class OutsideReader:
             for when in (topics_and_configs.EARLIEST, topics_and_configs.LATEST)
         ]
         our_starts, our_ends = [
-            await target.offsets(copy.places, when)
+            await target.offsets(copy.tps, when)
             for when in (topics_and_configs.EARLIEST, topics_and_configs.LATEST)
         ]
         # A promotion stores only the sum of a topic's end offsets. To get a lower bound on a partition's end offset at the
@@ -124,10 +124,10 @@ class OutsideReader:
 async def _share_positions(side: Side, group: str) -> tuple[dict[PartitionKey, int], dict[PartitionKey, int]]:
     """Return a share group's start offsets, and also each start offset plus the records finished beyond it."""
     starts, progress = {}, {}
-    if places := list(await side.call(groups.committed, group)):
-        ends = await side.offsets(places, topics_and_configs.LATEST)
-        for place, each in (await side.call(share_offsets.start_offsets, group)).items():
-            if each.offset is not None and place in ends:
-                starts[place] = share_start(each.offset, each.lag, ends[place]).offset
-                progress[place] = share_progress(each.offset, each.lag, ends[place])
+    if tps := list(await side.call(groups.committed, group)):
+        ends = await side.offsets(tps, topics_and_configs.LATEST)
+        for tp, each in (await side.call(share_offsets.start_offsets, group)).items():
+            if each.offset is not None and tp in ends:
+                starts[tp] = share_start(each.offset, each.lag, ends[tp]).offset
+                progress[tp] = share_progress(each.offset, each.lag, ends[tp])
     return starts, progress

@@ -45,7 +45,7 @@ class PartitionCopy:
         since_ms: int | None,
         wall_ms: Callable[[], int],
     ) -> None:
-        self.place = original.name, index
+        self.tp = original.name, index
         self.copy = copy
         self.end = 0
         # Whether a Fetch response has passed the divergence checks.
@@ -112,10 +112,10 @@ class PartitionCopy:
 
         Return whether the end offset, the caught-up time or the leader epoch changed.
         """
-        target, place, before = self._target, self.place, (self.end, self.caught_up_ms, self._epoch)
-        end = (await target.call(self._writer.send_once, place[1])).end_offset
+        target, tp, before = self._target, self.tp, (self.end, self.caught_up_ms, self._epoch)
+        end = (await target.call(self._writer.send_once, tp[1])).end_offset
         start, last = await self._last_batch(end) if end else (0, None)
-        note = (await notes.load(target, [self.copy], place[1])).get(place) if start < end else None
+        note = (await notes.load(target, [self.copy], tp[1])).get(tp) if start < end else None
         if end < self.end:  # the target has lost records, so the caught-up time no longer applies
             self.caught_up_ms = 0
         self._saved = note
@@ -172,14 +172,14 @@ class PartitionCopy:
         """
         if fetched.outcome is Outcome.ERROR:
             self._is_verified = False
-            raise self._source.error_at(self.place, fetched.error_code)
+            raise self._source.error_at(self.tp, fetched.error_code)
         if fetched.outcome is Outcome.OUT_OF_RANGE or fetched.high_watermark < self.end:
             await self._find_range()
             return 0
         found = batches.batches_in(fetched.records)
         if not found and self._fetch_offset < fetched.high_watermark:
             self.may_be_remote = True
-            raise self._source.no_records_at(self.place, self._fetch_offset)
+            raise self._source.no_records_at(self.tp, self._fetch_offset)
         if self._fetch_offset < self.end:
             await self._verify(found)
         self._is_verified = True
@@ -268,11 +268,11 @@ class PartitionCopy:
             self._pursued = fetched.high_watermark, asked_ms
 
     async def _source_offset(self, when: int) -> int:
-        return (await self._source.offsets([self.place], when))[self.place]
+        return (await self._source.offsets([self.tp], when))[self.tp]
 
     async def _last_batch(self, end: int) -> tuple[int, Fingerprint | None]:
         """Return the copy's log start offset, and the fingerprint of its last batch."""
-        fetched = await self._target.read(self.copy, self.place[1], end - 1)
+        fetched = await self._target.read(self.copy, self.tp[1], end - 1)
         if fetched.error_code:
             return end, None
         return fetched.start, batches.fingerprint_at(end - 1, batches.batches_in(fetched.records))
@@ -288,8 +288,8 @@ class PartitionCopy:
                 lost = f"{self.end}-{first - 1}"
                 logger.warning(
                     "the source has deleted records before they were copied",
-                    topic=self.place[0],
-                    partition=self.place[1],
+                    topic=self.tp[0],
+                    partition=self.tp[1],
                     offsets=lost,
                 )
             self._skip_to = first
@@ -298,7 +298,7 @@ class PartitionCopy:
         elif (latest := await self._source_offset(topics_and_configs.LATEST)) < self.end:
             raise Diverged(reports.lost_records(latest, self.end))
         else:
-            raise self._source.error_at(self.place, ErrorCode.OFFSET_NOT_AVAILABLE)
+            raise self._source.error_at(self.tp, ErrorCode.OFFSET_NOT_AVAILABLE)
 
     async def _verify(self, found: Sequence[RecordBatch]) -> None:
         offset = self.end - 1
@@ -311,7 +311,7 @@ class PartitionCopy:
         assert self._leader is not None
         connection, current = self._leader
         if (
-            await self._source.end_of_epoch(connection, self.place, self._epoch, current_epoch=current)
+            await self._source.end_of_epoch(connection, self.tp, self._epoch, current_epoch=current)
             < self.end
         ):
             raise Diverged(
@@ -325,16 +325,14 @@ class PartitionCopy:
         Records of open transactions are checked at once, because the next copied marker may belong to a later
         transaction.
         """
-        target, place = self._target, self.place
-        answer = await target.call(self._writer.send_once, place[1])
+        target, tp = self._target, self.tp
+        answer = await target.call(self._writer.send_once, tp[1])
         # If another mirror has appended to the copy, it may have missed no tombstone or marker. So fail this step, which
         # reloads the copy's state.
         if answer.end_offset != self.end:
-            raise target.error_at(place, ErrorCode.OFFSET_OUT_OF_RANGE)
+            raise target.error_at(tp, ErrorCode.OFFSET_OUT_OF_RANGE)
         if answer.open_producer_ids:
-            offset = (await target.offsets([place], topics_and_configs.LATEST, isolation=READ_COMMITTED))[
-                place
-            ]
+            offset = (await target.offsets([tp], topics_and_configs.LATEST, isolation=READ_COMMITTED))[tp]
             while offset < self.end:
                 offset, _ = await self._check_again(max(offset, self._start), self.end)
         self._doubt_end, self._reread_to = self.end, 0
@@ -342,11 +340,11 @@ class PartitionCopy:
 
     async def _check_again(self, start: int, end: int) -> tuple[int, int]:
         return await rereading.check_some(
-            self._source, self._original, self._target, self.copy, self.place[1], start=start, end=end
+            self._source, self._original, self._target, self.copy, self.tp[1], start=start, end=end
         )
 
     async def _save(self, note: Note) -> None:
-        await notes.save(self._target, {self.place: note})
+        await notes.save(self._target, {self.tp: note})
         self._saved = note
 
     async def _write(self, taken: Sequence[RecordBatch], start: int, end: int, asked_ms: int) -> None:
@@ -361,7 +359,7 @@ class PartitionCopy:
                 await self._save(replace(self.note, caught_up_ms=caught_up_ms, fetched_ms=asked_ms))
         await self._target.call(
             self._writer.send_once,
-            self.place[1],
+            self.tp[1],
             start_offset=start,
             end_offset=end,
             reached_offset=self.end,

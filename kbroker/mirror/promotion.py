@@ -95,14 +95,14 @@ async def cut_over(mirror: Mirror) -> Promotion:
     ):
         _refuse(found.report.obstacles())
     if copies := [copy for _, copy in survey.followed] + _closing(survey):
-        await _catch_up(mirror, survey, [at for each in copies for at in survey.originals[each.name].places])
+        await _catch_up(mirror, survey, [at for each in copies for at in survey.originals[each.name].tps])
     found = await assess(mirror, survey, mirror.copier.progress(), is_final=True)
     if any(each.chosen for each in found.judgements):
         _refuse(found.report.obstacles())
         _refuse(Report([], await mirror.groups.apply_choices(found.judgements)).obstacles())
         found = await assess(mirror, survey, mirror.copier.progress(), is_final=True)
     _refuse(found.report.differences())
-    unended = await _open_in(target, [place for each in copies for place in each.places])
+    unended = await _open_in(target, [tp for each in copies for tp in each.tps])
     _refuse([f"the copy of {each.topic} has an open transaction" for each in unended])
     await _warn_before_cut_over(mirror, found)
     opened = await _open(target, copies, _records(selection, copies, found), found.scope.promoted)
@@ -127,10 +127,10 @@ async def rehearse(mirror: Mirror) -> tuple[Assessment, list[str]]:
     for each in survey.pending_changes():
         logger.warning(each)
     await _warn_before_cut_over(mirror, found)
-    places = [place for place in found.scope.extents if place[0] not in found.scope.promoted]
+    tps = [tp for tp in found.scope.extents if tp[0] not in found.scope.promoted]
     obstacles = found.report.obstacles()
-    if places and not obstacles:
-        ends = await source.offsets(places, topics_and_configs.LATEST)
+    if tps and not obstacles:
+        ends = await source.offsets(tps, topics_and_configs.LATEST)
         before = await mirror.groups.uses(ends)
         await mirror.sleep(QUIET_SECONDS)
         now = await mirror.groups.uses(ends)
@@ -148,7 +148,7 @@ async def force(
     marked, cost = await cost_of_force(target, selection, clock=clock)
     copies = [each for each in marked if each.is_copy]
     if copies:
-        torn = await _open_in(target, [place for each in copies for place in each.places])
+        torn = await _open_in(target, [tp for each in copies for tp in each.tps])
         confirm(Promotion(sorted(each.name for each in copies), torn, cost.topics, cost.groups))
     promoted = [each.name for each in marked if each.mark.state is TopicState.PROMOTED]
     opened = await _open(target, copies, await _as_last_copied(target, copies, cost.groups), promoted)
@@ -203,10 +203,10 @@ async def copy_and_open(mirror: Mirror) -> Promotion:
     return opened._replace(topics=report.topics, groups=report.groups, problems=report.problems() + earlier)
 
 
-async def _catch_up(mirror: Mirror, survey: Survey, places: Sequence[PartitionKey]) -> None:
+async def _catch_up(mirror: Mirror, survey: Survey, tps: Sequence[PartitionKey]) -> None:
     """Copy the remaining records and group offsets of these partitions. Raises Refused if the source is not idle."""
     source = mirror.topics.source
-    ends = await source.offsets(places, topics_and_configs.LATEST)
+    ends = await source.offsets(tps, topics_and_configs.LATEST)
     before = await mirror.groups.uses(ends)
     quiet_at = mirror.clock.monotonic() + QUIET_SECONDS
     _refuse(_groups_in_use(before, before) + await _topics_in_use(source, ends))
@@ -275,9 +275,7 @@ async def _as_last_copied(
     async def read(group: GroupReport) -> None:
         with suppress(SideError):  # omit the group, so that later promotions treat it as unchecked
             entries = await written_offsets.load(target, group.group)
-            found[group.group] = RecordedGroup(
-                AtSource({place: each.offset for place, each in entries.items()})
-            )
+            found[group.group] = RecordedGroup(AtSource({tp: each.offset for tp, each in entries.items()}))
 
     await in_portions(read, groups if copies else [])
     return promotion_record.renewed({each.name: MISSING for each in copies}, found, ())
@@ -342,10 +340,10 @@ async def _topics_in_use(source: Side, ends: Mapping[PartitionKey, int]) -> list
     return uses
 
 
-async def _open_in(target: Side, places: Sequence[PartitionKey]) -> list[Torn]:
+async def _open_in(target: Side, tps: Sequence[PartitionKey]) -> list[Torn]:
     return sorted(
-        Torn(each.producer_id & ~RESTORED_PRODUCER, *place, each.current_txn_start_offset)
-        for place, producers in (await target.call(producers_of, places)).items()
+        Torn(each.producer_id & ~RESTORED_PRODUCER, *tp, each.current_txn_start_offset)
+        for tp, producers in (await target.call(producers_of, tps)).items()
         for each in producers
         if each.current_txn_start_offset >= 0
     )
@@ -370,7 +368,7 @@ async def _open(
     # Read the partition counts again, because a mirror may have added partitions before the copies were closed.
     counts = {each.name: len(each.partitions) for each in await target.refresh()}
     writers = {each.name: marks.writer_of(each)._replace(mark=str(closing[each.name])) for each in copies}
-    places = [
+    tps = [
         (each.name, index)
         for each in copies
         for index in range(max(each.partitions, counts.get(each.name, 0)))
@@ -378,8 +376,8 @@ async def _open(
 
     async def ask_all(*, is_last: bool) -> Counter[str]:
         ends: Counter[str] = Counter()
-        for at in range(0, len(places), PARTITIONS_AT_ONCE):
-            some = places[at : at + PARTITIONS_AT_ONCE]
+        for at in range(0, len(tps), PARTITIONS_AT_ONCE):
+            some = tps[at : at + PARTITIONS_AT_ONCE]
             answers = await all_of(
                 target.call(writers[name].send, index, is_last=is_last) for name, index in some
             )
@@ -388,7 +386,7 @@ async def _open(
         return ends
 
     ends = await ask_all(is_last=False)  # after this, every leader rejects writes from mirrors
-    torn = await _open_in(target, places)
+    torn = await _open_in(target, tps)
     await ask_all(is_last=True)
     # Store the sum of each topic's end offsets, so that a later comparison can detect late writes at the source.
     opened = {name: mark.advanced(TopicState.PROMOTED, str(ends[name])) for name, mark in closing.items()}

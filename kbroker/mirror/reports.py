@@ -264,9 +264,9 @@ def own_records(topic: Topic, extents: Mapping[PartitionKey, Extent], *, matches
     Without it, all records count. The result is a number of offsets, so it includes transaction markers. It is None if a
     partition's offsets are unknown.
     """
-    if not all(place in extents for place in topic.places):
+    if not all(tp in extents for tp in topic.tps):
         return None
-    found = [extents[place] for place in topic.places]
+    found = [extents[tp] for tp in topic.tps]
     stored = sum(each.copy_end - each.copy_start for each in found)
     if not matches_source:
         return stored
@@ -296,9 +296,9 @@ def topic_report(name: str, facts: TopicFacts, now_ms: int) -> TopicReport:
         reason = with_loss(reason, facts.own_records)
     if reason or original is None:
         return TopicReport(name, state, None, reason, age)
-    if not all(place in facts.extents for place in original.places):
+    if not all(tp in facts.extents for tp in original.tps):
         return TopicReport(name, state, None, facts.error or "a partition has no responding leader", age)
-    extents = [facts.extents[place] for place in original.places]
+    extents = [facts.extents[tp] for tp in original.tps]
     lag = sum(each.lag for each in extents)
     if state == NEW:
         return TopicReport(name, state, lag, "")

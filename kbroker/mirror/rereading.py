@@ -48,10 +48,10 @@ async def _read(side: Side, topic: Topic, index: int, offset: int) -> tuple[list
 
     If `offset` is below the log start offset, return no batches and the log start offset.
     """
-    place = topic.name, index
+    tp = topic.name, index
     fetched = await side.read(topic, index, offset, READ_BYTES)
     if found := batches.batches_in(fetched.records):
         return found, found[-1].next_offset
-    if (start := (await side.offsets([place], topics_and_configs.EARLIEST))[place]) <= offset:
-        raise side.no_records_at(place, offset)
+    if (start := (await side.offsets([tp], topics_and_configs.EARLIEST))[tp]) <= offset:
+        raise side.no_records_at(tp, offset)
     return [], start

@@ -47,14 +47,14 @@ async def report(target: Side, topics: Sequence[Topic], selection: Selection, no
     """Report on these mirrored topics, and on the groups with offsets in the topics that are not promoted yet."""
     copies = [each for each in topics if each.is_copy and not each.problem]
     stored = await notes.load_if_allowed(target, copies)
-    producers = await target.call(producers_of, [place for each in copies for place in each.places])
+    producers = await target.call(producers_of, [tp for each in copies for tp in each.tps])
     times = {}
     for copy in copies:
-        found = [stored.get(place) for place in copy.places]
+        found = [stored.get(tp) for tp in copy.tps]
         transactions = [
             each.last_timestamp
-            for place in copy.places
-            for each in producers[place]
+            for tp in copy.tps
+            for each in producers[tp]
             if each.coordinator_epoch >= 0 or each.current_txn_start_offset >= 0
         ]
         times[copy.name] = Copied(
@@ -104,7 +104,7 @@ def group_report(
 
 def _topic_report(topic: Topic, stored: Mapping[PartitionKey, Note], now_ms: int) -> TopicReport:
     state, freshness = topic.mark.state, notes.freshness(topic, stored)
-    found = [stored[place] for place in topic.places if place in stored]
+    found = [stored[tp] for tp in topic.tps if tp in stored]
     if state is TopicState.FOLLOWING:
         is_in_doubt = any(each.doubt_end for each in found)
         reason = (
@@ -131,12 +131,12 @@ async def _group_reports(
 
     async def describe(name: str) -> GroupReport | None:
         try:
-            places = [place for place in await target.call(groups.committed, name) if place[0] in copies]
-            entries = await written_offsets.load(target, name) if places and PREFIX + name in listed else {}
+            tps = [tp for tp in await target.call(groups.committed, name) if tp[0] in copies]
+            entries = await written_offsets.load(target, name) if tps and PREFIX + name in listed else {}
         except SideError as error:
             return GroupReport(name, UNKNOWN, str(error))
-        entries = {place: entries[place] for place in places if place in entries}
-        is_copied = entries or (places and not listed[name].protocol_type)
+        entries = {tp: entries[tp] for tp in tps if tp in entries}
+        is_copied = entries or (tps and not listed[name].protocol_type)
         return group_report(name, entries, copies, now_ms) if is_copied else None
 
     names = [name for name in listed if selection.has_group(name) and not is_mirror_group(name)]

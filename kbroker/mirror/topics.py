@@ -51,7 +51,7 @@ class Topic:
     is_unread: bool = False
 
     @cached_property
-    def places(self) -> Sequence[PartitionKey]:
+    def tps(self) -> Sequence[PartitionKey]:
         """The topic's partitions, as (topic name, index) pairs."""
         return [(self.name, index) for index in range(self.partitions)]
 

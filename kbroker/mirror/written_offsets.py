@@ -91,9 +91,9 @@ def as_offset(entry: Written) -> Offset:
 def decoded(stored: Mapping[PartitionKey, Committed]) -> dict[PartitionKey, Written]:
     """Decode the `Written` entries from a reserved group's committed offsets."""
     entries = {}
-    for place, each in stored.items():
+    for tp, each in stored.items():
         with suppress(msgspec.DecodeError):  # an offset reset has overwritten the metadata
-            entries[place] = msgspec.json.decode(each.metadata, type=Written)
+            entries[tp] = msgspec.json.decode(each.metadata, type=Written)
     return entries
 
 
@@ -111,7 +111,7 @@ async def delete_all(target: Side, topics: Collection[str]) -> None:
 
     async def delete_of(group: str) -> None:
         found = await target.call(groups.committed, group)
-        gone = [place for place in found if place[0] in topics]
+        gone = [tp for tp in found if tp[0] in topics]
         await notes.delete_offsets(target, group, gone)
         if len(gone) == len(found) and group != notes.GROUP and not has_copies:
             with suppress(SideError):  # another command may have deleted the group first

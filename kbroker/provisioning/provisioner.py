@@ -320,18 +320,18 @@ class Provisioner:
     async def _records_in_deleted_topics(self, changes: Sequence[Change]) -> dict[str, str]:
         """Return a warning for each topic that these changes delete, unless it is empty."""
         topics = [each.entry for each in changes if each.step.deletes and isinstance(each.entry, Topic)]
-        places = {each.name: [(each.name, index) for index in range(each.partitions or 0)] for each in topics}
+        tps = {each.name: [(each.name, index) for index in range(each.partitions or 0)] for each in topics}
         try:
-            every = [place for some in places.values() for place in some]
+            every = [tp for some in tps.values() for tp in some]
             starts = await topics_and_configs.known_offsets(self._cluster, every, topics_and_configs.EARLIEST)
             ends = await topics_and_configs.known_offsets(self._cluster, starts, topics_and_configs.LATEST)
         except KafkaError:
             starts = ends = {}
         lines = {}
-        for name, some in places.items():
-            if not all(place in ends for place in some):
+        for name, some in tps.items():
+            if not all(tp in ends for tp in some):
                 lines[name] = f"topic {name}: an unknown number of records will be deleted with it"
-            elif count := sum(ends[place] - starts[place] for place in some):
+            elif count := sum(ends[tp] - starts[tp] for tp in some):
                 lines[name] = f"topic {name}: about {counted(count, 'record')} will be deleted with it"
         return lines
 

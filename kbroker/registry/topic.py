@@ -217,13 +217,13 @@ class SchemaTopic:
 
     async def fetch(self, offset: int, *, extra_bytes: int = 0) -> Fetched:
         """Return batches from an offset on, without waiting for new ones or for a quota."""
-        place = self.name, 0
+        tp = self.name, 0
         request = fetch_request(
-            {place: FetchPosition(offset)}, FETCH_BYTES + extra_bytes, isolation=READ_COMMITTED
+            {tp: FetchPosition(offset)}, FETCH_BYTES + extra_bytes, isolation=READ_COMMITTED
         )
 
         async def ask() -> Fetched:
-            part = (await fetch(await self._cluster.leader(*place), request))[place]
+            part = (await fetch(await self._cluster.leader(*tp), request))[tp]
             return Fetched(*part.split(f"the topic {self.name}"), part.start)
 
         return await self._retry(ask)

@@ -284,7 +284,7 @@ class ExternalBroker(Contents):
         return index, seeding.append(send, topic, index, records)
 
     def _committed(self, group: str) -> list[tuple[str, int, int]]:
-        return sorted((*place, at.offset) for place, at in self._positions(group).items())
+        return sorted((*tp, at.offset) for tp, at in self._positions(group).items())
 
     def _lag(self, group: str, topic: str, partition: int | None) -> int:
         leaders, positions = until(partial(self._leaders, topic, partition)), self._positions(group)
@@ -430,10 +430,10 @@ class ExternalBroker(Contents):
     def _fetch(
         self, topic: str, index: int, leaders: Leaders, offset: int, level: int, size: int
     ) -> FetchResult:
-        place = topic, index
-        request = fetch_request({place: FetchPosition(offset)}, size, wait_ms=FETCH_WAIT_MS, isolation=level)
+        tp = topic, index
+        request = fetch_request({tp: FetchPosition(offset)}, size, wait_ms=FETCH_WAIT_MS, isolation=level)
         part: FetchResult = self._ask_leader(
-            topic, index, leaders, request, FETCH, lambda answer: results_of(request, answer)[place]
+            topic, index, leaders, request, FETCH, lambda answer: results_of(request, answer)[tp]
         )
         return part
 

@@ -122,7 +122,7 @@ class GroupChecks:
             return f"No member of group {group!r} is assigned {_partitions(unassigned)}. {_check_subscription(found)}"
         if gone := self._disconnected(found, topic):
             # In a share group, a partition can have several members.
-            served = {place for each in found.group.members if each not in gone for place in each.assigned}
+            served = {tp for each in found.group.members if each not in gone for tp in each.assigned}
             if any((topic, index) not in served for index in leaders):
                 return _not_closed(group, gone)
         unknown = self._without_offset(found, topic, leaders)

@@ -9,7 +9,7 @@ from tests.support.prometheus import RULES, assert_firing
 pytestmark = pytest.mark.slow
 
 GONE, WRITTEN = "KbrokerConsumerGone", "KbrokerDeadLettersWritten"
-GROUP, PLACE = 'group="billing"', 'topic="orders", partition="0"'
+GROUP, PARTITION = 'group="billing"', 'topic="orders", partition="0"'
 
 
 def on(broker, metric, *labels):
@@ -20,11 +20,11 @@ def billing(*, members="1x29 0x400", committed="0+60x29 1800x400", lag="0x29 0+6
     """Return the series of a group, by default of one that dies in minute 30. Without `lag` its topic is elsewhere."""
     series = {
         on(0, "group_members", GROUP): members,
-        on(0, "group_committed_offset", GROUP, PLACE): committed,
-        on(1, "partition_high_watermark", PLACE): end,
-        on(2, "partition_high_watermark", PLACE): end,
+        on(0, "group_committed_offset", GROUP, PARTITION): committed,
+        on(1, "partition_high_watermark", PARTITION): end,
+        on(2, "partition_high_watermark", PARTITION): end,
     }
-    return series | ({on(0, "group_lag", GROUP, PLACE): lag} if lag else {})
+    return series | ({on(0, "group_lag", GROUP, PARTITION): lag} if lag else {})
 
 
 def gone(lag):
@@ -65,7 +65,7 @@ def test_a_dead_consumer_is_still_reported_after_its_coordinator_has_moved(tmp_p
         members="1x29 0x9 stale", committed="0+60x29 1800x9 stale", lag=None, end="0+60x30 1900x99"
     )
     series[on(1, "group_members", GROUP)] = "_x40 0x90"
-    series[on(1, "group_committed_offset", GROUP, PLACE)] = "_x40 1800x90"
+    series[on(1, "group_committed_offset", GROUP, PARTITION)] = "_x40 1800x90"
 
     assert_firing(RULES, series, GONE, {46: gone(100), 60: gone(100)}, tmp_path)
 

@@ -597,7 +597,7 @@ def test_a_topic_whose_records_cannot_be_counted_is_not_taken_for_empty(
         if is_error:
             raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR)
         found = await known_offsets(*arguments)
-        return {place: offset for place, offset in found.items() if place[1] == 0}
+        return {tp: offset for tp, offset in found.items() if tp[1] == 0}
 
     async def failing_afterwards(*arguments, apply=applying.apply):
         monkeypatch.setattr(provisioner.admin, "known_offsets", without_the_last)

@@ -238,14 +238,14 @@ async def fill(cluster, count, *, with_transactions):
         await producer.start()
         if with_transactions:
             await producer._add(own)
-            await all_of(producer.send(place, [record(b"open")]) for place in own)
+            await all_of(producer.send(tp, [record(b"open")]) for tp in own)
         else:
             async with producer.transaction(own):
-                await all_of(producer.send(place, [record(b"committed")]) for place in own)
+                await all_of(producer.send(tp, [record(b"committed")]) for tp in own)
         return own
 
     async with cluster:
-        every = {place: 0 for own in await all_of(map(add, range(count))) for place in own}
+        every = {tp: 0 for own in await all_of(map(add, range(count))) for tp in own}
         await groups.commit(cluster, "all", every)
         await share_offsets.set_start_offsets(cluster, "jobs", every)
 

@@ -202,7 +202,7 @@ def test_consume_reads_other_partitions_beside_one_with_a_lost_object(broker, tm
         async with asyncio.timeout(60), Cluster([Address(*address_of(broker.bootstrap_servers))]) as cluster:
             reading = consumer.Consumer(cluster, {("pair", 1): 0, ("pair", 0): 0}, on_stall=tell)
             async with aclosing(reading.read()) as chunks:
-                return (await anext(chunks)).place
+                return (await anext(chunks)).tp
 
     def tell(words):
         said.append(words.partition(":")[0])

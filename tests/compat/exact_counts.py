@@ -87,9 +87,7 @@ class ExactCounts:
         before = asyncio.run(self._committed())
 
         def advanced() -> int:
-            return sum(
-                offset > before.get(place, 0) for place, offset in asyncio.run(self._committed()).items()
-            )
+            return sum(offset > before.get(tp, 0) for tp, offset in asyncio.run(self._committed()).items())
 
         for instance in self.instances.values():
             instance.until("partitions with new commits", advanced, 2 * PARTITIONS)
@@ -126,9 +124,7 @@ class ExactCounts:
     async def _committed(self) -> dict[tuple[str, int], int]:
         addresses = [Address(*address_of(each)) for each in self._servers.split(",")]
         async with Cluster(addresses, retry_seconds=WAIT_S) as cluster:
-            return {
-                place: each.offset for place, each in (await groups.committed(cluster, self._name)).items()
-            }
+            return {tp: each.offset for tp, each in (await groups.committed(cluster, self._name)).items()}
 
     def _feed(self) -> None:
         chance = random.Random(1)

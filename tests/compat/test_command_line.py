@@ -109,11 +109,17 @@ def test_kbroker_consume_reads_what_other_clients_send(
 
     read = lines(kbroker("consume", topic, "-e", "-o", "json"))
 
-    place = {"topic": topic, "partition": 0}
-    first = {**place, "offset": 0, "timestamp": 1_700_000_000_000, "key": "k", "value": "text"}
+    partition_fields = {"topic": topic, "partition": 0}
+    first = {**partition_fields, "offset": 0, "timestamp": 1_700_000_000_000, "key": "k", "value": "text"}
     assert [
         {**first, "headers": [["h", "1"], ["h", "2"]]},
-        {**place, "offset": 1, "timestamp": 1_700_000_000_001, "key_base64": "/w==", "value": None},
+        {
+            **partition_fields,
+            "offset": 1,
+            "timestamp": 1_700_000_000_001,
+            "key_base64": "/w==",
+            "value": None,
+        },
     ] == read
 
 

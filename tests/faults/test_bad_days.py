@@ -244,8 +244,8 @@ def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster
     )
 
     with consumer_of(cluster, "billing") as consumer:
-        places = [TopicPartition("orders", 0, 4), TopicPartition("orders", 1, 0)]
-        consumer.commit(offsets=places, asynchronous=False)
+        tps = [TopicPartition("orders", 0, 4), TopicPartition("orders", 1, 0)]
+        consumer.commit(offsets=tps, asynchronous=False)
         with handling_batches(consumer, b"not an order") as processed:
             reader.repeats("kbroker group list")
             reader.repeats("kbroker group describe")

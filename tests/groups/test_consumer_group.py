@@ -18,8 +18,8 @@ from tests.support.consumer_groups import (
     Consumer,
     consumer_house,
     converge,
-    places,
     state_of,
+    tps_of,
 )
 from tests.support.in_memory_broker import NODE
 
@@ -93,11 +93,11 @@ def test_the_revocation_of_a_whole_topic_is_resent():
     a = Consumer(house, "a", topics=frozenset("tu")).join()
     converge(a)
     Consumer(house, "b", topics=frozenset("u")).join()
-    assert {("t", 0)} == places(house, lose_response(a).assignment)
+    assert {("t", 0)} == tps_of(house, lose_response(a).assignment)
 
     a.acknowledge()
 
-    assert {("t", 0)} == places(house, a.assignment)
+    assert {("t", 0)} == tps_of(house, a.assignment)
 
 
 @pytest.mark.parametrize("restart", [False, True])
@@ -321,16 +321,16 @@ def test_a_pattern_matches_whole_names_and_follows_new_topics(house):
     for name in ("logs.a", "old.logs.a"):
         house.create(name)
     a = Consumer(house, "a", pattern=r"logs\..*").join()
-    assert {("logs.a", 0)} == places(house, a.assignment)
+    assert {("logs.a", 0)} == tps_of(house, a.assignment)
 
     house.create("logs.b")
     wait(house, 1000)
     converge(a)
-    assert {("logs.a", 0), ("logs.b", 0)} == places(house, a.assignment)
+    assert {("logs.a", 0), ("logs.b", 0)} == tps_of(house, a.assignment)
 
     a.beat(pattern="")
     converge(a)
-    assert (set(), frozenset()) == (places(house, a.assignment), house.groups.group("g").subscribed())
+    assert (set(), frozenset()) == (tps_of(house, a.assignment), house.groups.group("g").subscribed())
 
 
 def test_a_pattern_leaves_out_topics_that_its_member_may_not_describe(house):
@@ -338,7 +338,7 @@ def test_a_pattern_leaves_out_topics_that_its_member_may_not_describe(house):
 
     a = Consumer(house, "a", pattern="t|u", may_describe="u".__eq__).join()
 
-    assert {("u", 0)} == places(house, a.assignment)
+    assert {("u", 0)} == tps_of(house, a.assignment)
 
 
 def test_a_slow_pattern_does_not_stop_the_loop(house):

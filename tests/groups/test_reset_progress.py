@@ -11,18 +11,18 @@ from kbroker.replication.transaction_rules import Permit
 
 NEW = 8
 FIRST, SECOND, OF_B, OUTSIDE = ("t", 0), ("t", 1), ("u", 0), ("v", 0)
-PLACES = [FIRST, SECOND, OF_B]
+TPS = [FIRST, SECOND, OF_B]
 A = Fetcher("a", 1, "client", "/host")
 
 
 @pytest.fixture
 def outcomes():
-    """A reset of `PLACES`, whose holders "a" and "b" differ only in their member ids."""
+    """A reset of `TPS`, whose holders "a" and "b" differ only in their member ids."""
     members = [
         Holding(ResetMember(member_id=name, client_id="client", client_host="/host"), held)
         for name, held in {"a": [OUTSIDE, FIRST, SECOND], "b": [OF_B]}.items()
     ]
-    partitions = [ResetPartition(topic=topic, partition=at, offset=NEW) for topic, at in PLACES]
+    partitions = [ResetPartition(topic=topic, partition=at, offset=NEW) for topic, at in TPS]
     return Outcomes(partitions, lambda: members)
 
 
@@ -31,12 +31,12 @@ def stored(offset):
 
 
 def fetch(outcomes, fetcher, offsets, unstable=()):
-    found = {place: stored(offset) for place, offset in offsets.items()}
+    found = {tp: stored(offset) for tp, offset in offsets.items()}
     outcomes.note_fetch(fetcher, FetchedOffsets(ErrorCode.NONE, found, frozenset(unstable)))
 
 
 def commit(outcomes, offsets, producer_id=None):
-    entries = tuple((*place, stored(offset)) for place, offset in offsets.items())
+    entries = tuple((*tp, stored(offset)) for tp, offset in offsets.items())
     permit = None if producer_id is None else Permit(producer_id, 0, None)
     outcomes.note_commit(Commit(None, 1, "a", None, entries, permit))
 
@@ -48,8 +48,8 @@ def conflicts(outcomes):
 @pytest.mark.parametrize(
     ("fetcher", "offsets", "unstable", "counted"),
     [
-        (A, dict.fromkeys([OUTSIDE, *PLACES], NEW), [], [FIRST, SECOND]),
-        (A._replace(member_id="b"), dict.fromkeys(PLACES, NEW), [], [OF_B]),
+        (A, dict.fromkeys([OUTSIDE, *TPS], NEW), [], [FIRST, SECOND]),
+        (A._replace(member_id="b"), dict.fromkeys(TPS, NEW), [], [OF_B]),
         (A, {SECOND: NEW}, [], [SECOND]),
         (A, {FIRST: NEW - 1, SECOND: NEW + 1}, [], []),
         (A, {FIRST: NEW, SECOND: NEW}, [FIRST], [FIRST, SECOND]),

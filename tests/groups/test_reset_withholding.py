@@ -9,7 +9,7 @@ from kbroker.groups.members import MemberState
 from kbroker.protocol.messages import consumer_protocol as m
 
 WITHHELD = {"t": frozenset({1, 2}), "u": frozenset({0})}
-each_place = pytest.mark.parametrize(
+each_partition = pytest.mark.parametrize(
     ("topic", "at", "is_withheld"),
     [("t", 0, False), ("t", 1, True), ("t", 2, True), ("u", 0, True), ("u", 1, False), ("v", 0, False)],
 )
@@ -44,7 +44,7 @@ def test_a_classic_assignment_keeps_its_other_partitions_and_its_user_data(class
     assert b"x" == m.read(m.ConsumerProtocolAssignment, left).user_data
 
 
-@each_place
+@each_partition
 def test_one_owned_partition_of_one_member_requires_a_new_announcement(classic, topic, at, is_withheld):
     assert not classic.is_confirmed_by([owning()])
     classic.note_announcement()
@@ -54,10 +54,10 @@ def test_one_owned_partition_of_one_member_requires_a_new_announcement(classic, 
     assert [not is_withheld] * 2 == [classic.is_confirmed_by(each) for each in (subscriptions, [owning()])]
 
 
-@each_place
+@each_partition
 def test_one_held_partition_delays_the_release(consumer, topic, at, is_withheld):
     assert is_withheld == consumer.includes(topic, at)
-    assert is_withheld != consumer.has_released(1, lambda *place: place == (topic, at))
+    assert is_withheld != consumer.has_released(1, lambda *tp: tp == (topic, at))
 
 
 def test_partitions_that_nobody_holds_are_released_only_in_a_new_epoch(consumer):
@@ -66,7 +66,7 @@ def test_partitions_that_nobody_holds_are_released_only_in_a_new_epoch(consumer)
     assert [False, True, True] == [consumer.has_released(epoch, lambda *_: False) for epoch in (4, 5, 6)]
 
 
-@each_place
+@each_partition
 def test_a_member_gets_its_target_except_for_the_withheld_partitions(consumer, topic, at, is_withheld):
     after = consumer.reconcile(Current(), 1, {topic: frozenset({at, 9})}, {}, lambda *_: False)
 

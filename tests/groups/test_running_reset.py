@@ -234,7 +234,7 @@ def ask(house, action, offsets, *, reset_id=1, previewed=OLD, never_written=(), 
             own.ResetOffset(**named(at), offset=offset, previewed_offset=previewed)
             for at, offset in offsets.items()
         ],
-        never_written=[own.ResetPlace(**named(at)) for at in never_written],
+        never_written=[own.ResetTopicPartition(**named(at)) for at in never_written],
     )
     response = run_now(handle_reset_running_group(house.services, house.call(0), request))
     if settle:

@@ -254,7 +254,7 @@ def test_an_offset_in_a_promoted_topic_is_never_changed_and_may_go_on_at_the_tar
 )
 def test_a_copy_is_compared_with_its_source_in_every_state(mark, extent, state, lag, reason):
     there = copy({MIRROR_SOURCE: mark})
-    extents = dict.fromkeys(ORIGINAL.places, Extent(*extent)) if extent else {}
+    extents = dict.fromkeys(ORIGINAL.tps, Extent(*extent)) if extent else {}
     facts = TopicFacts(topics.judge(ORIGINAL, there, "old"), ORIGINAL, there, extents, Freshness(1000, 1000))
 
     report = reports.topic_report("t", facts, 1_000_000)

@@ -18,17 +18,21 @@ NAMED_AT_MOST = 20
 
 
 def produce(
-    wire: Wire, place: str, *values: str, timestamp: int, producer: tuple[int, int, int] = NO_PRODUCER
+    wire: Wire,
+    partition_name: str,
+    *values: str,
+    timestamp: int,
+    producer: tuple[int, int, int] = NO_PRODUCER,
 ) -> Any:
     """What the broker answers to a batch of these values."""
-    topic, _, partition = place.rpartition(":")
+    topic, _, partition = partition_name.rpartition(":")
     batch = batch_of(
         *((b"key", value.encode(), []) for value in values), timestamp=timestamp, producer=producer
     )
     asked = [{"name": topic, "partition_data": [{"index": int(partition), "records": batch}]}]
     answer = wire.ask(PRODUCE, 9, acks=ALL, timeout=30_000, topic_data=asked)
     found = answer.responses[0].partition_responses[0]
-    assert not found.error_code, f"{place}: {found}"
+    assert not found.error_code, f"{partition_name}: {found}"
     return found
 
 
@@ -69,9 +73,14 @@ def assert_same(expected: dict[str, Any], found: dict[str, Any]) -> None:
 def repeat_last_batches(expected: dict[str, Any], wire: Wire) -> None:
     """Send idempotent producers' last batches again, as after an answer that was lost."""
     for last in expected["producers"]:
-        place, state = f"{last['topic']}:{last['partition']}", (last["id"], last["epoch"], last["last"])
-        answer = produce(wire, place, *["again"] * last["count"], timestamp=WRITTEN_MS, producer=state)
-        assert last["base"] == answer.base_offset, f"{place} took a repeated batch for a new one"
+        partition_name, state = (
+            f"{last['topic']}:{last['partition']}",
+            (last["id"], last["epoch"], last["last"]),
+        )
+        answer = produce(
+            wire, partition_name, *["again"] * last["count"], timestamp=WRITTEN_MS, producer=state
+        )
+        assert last["base"] == answer.base_offset, f"{partition_name} took a repeated batch for a new one"
 
 
 def write_more(expected: dict[str, Any], wire: Wire) -> dict[str, Any]:
@@ -81,19 +90,21 @@ def write_more(expected: dict[str, Any], wire: Wire) -> dict[str, Any]:
     for last in expected["producers"]:
         assert new.producer_id > last["id"], "a new producer got the id of an old one"
 
-    places = {f"{last['topic']}:{last['partition']}": last for last in expected["producers"]}
-    for place, found in expected["records"].items():
-        start, end = expected["offsets"][place]
+    last_by_partition = {f"{last['topic']}:{last['partition']}": last for last in expected["producers"]}
+    for partition_name, found in expected["records"].items():
+        start, end = expected["offsets"][partition_name]
         timestamp, producer = WRITTEN_MS, NO_PRODUCER
-        if last := places.get(place):
+        if last := last_by_partition.get(partition_name):
             last |= {"last": last["last"] + last["count"], "base": end, "count": 1}
             timestamp, producer = found[-1][1], (last["id"], last["epoch"], last["last"])
-        answer = produce(wire, place, "new", timestamp=timestamp, producer=producer)
-        assert end == answer.base_offset, f"{place} ended at {end}, a new record got {answer.base_offset}"
+        answer = produce(wire, partition_name, "new", timestamp=timestamp, producer=producer)
+        assert end == answer.base_offset, (
+            f"{partition_name} ended at {end}, a new record got {answer.base_offset}"
+        )
         appended = answer.log_append_time
         kind, timestamp = (0, timestamp) if appended is None else (1, round(appended.timestamp() * 1000))
         found.append([end, timestamp, kind, "key", "new", []])
-        expected["offsets"][place] = [start, end + 1]
+        expected["offsets"][partition_name] = [start, end + 1]
     return expected
 
 

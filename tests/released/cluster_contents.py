@@ -44,22 +44,20 @@ def partitions(wire: Wire) -> dict[PartitionKey, Any]:
 def _contents(wires: Sequence[Wire]) -> dict[str, Any]:
     views = partitions(wires[0])
     assert all(views == partitions(wire) for wire in wires[1:]), "the brokers' metadata differ"
-    for place, view in views.items():
-        assert set(view.replica_nodes) == set(view.isr_nodes), (
-            f"not all replicas are in sync: {place}: {view}"
-        )
-        assert view.leader_id >= 0, f"no leader: {place}"
+    for tp, view in views.items():
+        assert set(view.replica_nodes) == set(view.isr_nodes), f"not all replicas are in sync: {tp}: {view}"
+        assert view.leader_id >= 0, f"no leader: {tp}"
     found: dict[str, Any] = {
         "groups": dict(ChainMap(*map(read.groups, wires))),
         "brokers": {id: _of_broker(wire, id) for id, wire in enumerate(wires)},
         "producers": [],
     }
-    for place, view in sorted(views.items()):
-        if not place[0].startswith("__"):
-            kinds = _of_partition(wires, place, view)
+    for tp, view in sorted(views.items()):
+        if not tp[0].startswith("__"):
+            kinds = _of_partition(wires, tp, view)
             found["producers"] += kinds.pop("producers")
             for kind, value in kinds.items():
-                found.setdefault(kind, {})[read.name_of(place)] = value
+                found.setdefault(kind, {})[read.name_of(tp)] = value
     assert views == partitions(wires[0]), "a leader has changed meanwhile"
     return found
 
@@ -106,23 +104,23 @@ def _acls(wire: Wire) -> list[tuple[Any, ...]]:
     )
 
 
-def _of_partition(wires: Sequence[Wire], place: PartitionKey, view: Any) -> dict[str, Any]:
+def _of_partition(wires: Sequence[Wire], tp: PartitionKey, view: Any) -> dict[str, Any]:
     leader = wires[view.leader_id]
-    start, end = (read.offset_at(leader, place, which)[0] for which in (EARLIEST, LATEST))
-    stored = list(read.batches(leader, place, start, end))
+    start, end = (read.offset_at(leader, tp, which)[0] for which in (EARLIEST, LATEST))
+    stored = list(read.batches(leader, tp, start, end))
     return {
         "offsets": [start, end],
         "records": read.records_of(stored, start),
-        "times": read.found_by_time(leader, place),
-        "producers": read.producers_of({place: stored}),
+        "times": read.found_by_time(leader, tp),
+        "producers": read.producers_of({tp: stored}),
         "epochs": {
-            epoch: read.end_of_epoch(leader, place, epoch)
+            epoch: read.end_of_epoch(leader, tp, epoch)
             for epoch in {each.leader_epoch for each in stored if each.records_count}
         },
         "replicas": {
             id: [
                 [record.offset, batch.leader_epoch, read.text_of(record.value)]
-                for batch in read.batches(wires[id], place, start, end)
+                for batch in read.batches(wires[id], tp, start, end)
                 for record in records_in(batch)
                 if record.offset >= start
             ]

@@ -35,13 +35,11 @@ def contents(wire: Wire) -> dict[str, Any]:
     metadata = wire.ask(METADATA, 12, topics=None)
     topics = {topic.name: len(topic.partitions) for topic in metadata.topics}
     # what is in __consumer_offsets are the groups, and it grows with each of their answers
-    places = [
+    tps = [
         (name, index) for name, count in topics.items() if not name.startswith("__") for index in range(count)
     ]
-    offsets = {
-        place: (offset_at(wire, place, EARLIEST)[0], offset_at(wire, place, LATEST)[0]) for place in places
-    }
-    stored = {place: list(batches(wire, place, *offsets[place])) for place in places}
+    offsets = {tp: (offset_at(wire, tp, EARLIEST)[0], offset_at(wire, tp, LATEST)[0]) for tp in tps}
+    stored = {tp: list(batches(wire, tp, *offsets[tp])) for tp in tps}
     return {
         "cluster": metadata.cluster_id,
         "topics": {
@@ -51,45 +49,45 @@ def contents(wire: Wire) -> dict[str, Any]:
         "configs": configs(wire, topics),
         "quotas": quotas(wire),
         "groups": groups(wire),
-        "epochs": {name_of(place): end_of_epoch(wire, place, 0) for place in places},
-        "offsets": {name_of(place): list(offsets[place]) for place in places},
-        "records": {name_of(place): records_of(stored[place], offsets[place][0]) for place in places},
-        "times": {name_of(place): found_by_time(wire, place) for place in places},
+        "epochs": {name_of(tp): end_of_epoch(wire, tp, 0) for tp in tps},
+        "offsets": {name_of(tp): list(offsets[tp]) for tp in tps},
+        "records": {name_of(tp): records_of(stored[tp], offsets[tp][0]) for tp in tps},
+        "times": {name_of(tp): found_by_time(wire, tp) for tp in tps},
         "producers": producers_of(stored),
     }
 
 
-def name_of(place: PartitionKey) -> str:
-    return f"{place[0]}:{place[1]}"
+def name_of(tp: PartitionKey) -> str:
+    return f"{tp[0]}:{tp[1]}"
 
 
-def offset_at(wire: Wire, place: PartitionKey, timestamp: int) -> tuple[int, int]:
+def offset_at(wire: Wire, tp: PartitionKey, timestamp: int) -> tuple[int, int]:
     """Offset and timestamp that ListOffsets answers."""
-    topic, partition = place
+    topic, partition = tp
     asked = [{"partition_index": partition, "timestamp": timestamp}]
     answer = wire.ask(LIST_OFFSETS, 7, topics=[{"name": topic, "partitions": asked}]).topics[0].partitions[0]
-    assert not answer.error_code, (place, answer)
+    assert not answer.error_code, (tp, answer)
     return answer.offset, answer.timestamp
 
 
-def found_by_time(wire: Wire, place: PartitionKey) -> list[int] | None:
-    offset, timestamp = offset_at(wire, place, LOOKED_UP_MS)
+def found_by_time(wire: Wire, tp: PartitionKey) -> list[int] | None:
+    offset, timestamp = offset_at(wire, tp, LOOKED_UP_MS)
     return None if offset < 0 else [offset, timestamp]
 
 
-def end_of_epoch(wire: Wire, place: PartitionKey, epoch: int) -> int:
+def end_of_epoch(wire: Wire, tp: PartitionKey, epoch: int) -> int:
     """Offset where a leader's epoch ended."""
-    topic, partition = place
+    topic, partition = tp
     asked = [{"partition": partition, "leader_epoch": epoch}]
     answer = wire.ask(OFFSET_FOR_LEADER_EPOCH, 4, topics=[{"topic": topic, "partitions": asked}])
     found = answer.topics[0].partitions[0]
-    assert not found.error_code, (place, found)
+    assert not found.error_code, (tp, found)
     return found.end_offset
 
 
-def batches(wire: Wire, place: PartitionKey, start: int, end: int) -> Iterator[DefaultRecordBatch]:
+def batches(wire: Wire, tp: PartitionKey, start: int, end: int) -> Iterator[DefaultRecordBatch]:
     """The batches that hold records from `start` to `end`."""
-    topic, partition = place
+    topic, partition = tp
     while start < end:
         asked = {"partition": partition, "fetch_offset": start, "partition_max_bytes": FETCH_BYTES}
         answer = wire.ask(
@@ -103,13 +101,13 @@ def batches(wire: Wire, place: PartitionKey, start: int, end: int) -> Iterator[D
             topics=[{"topic": topic, "partitions": [asked]}],
         )
         found = answer.responses[0].partitions[0]
-        assert not found.error_code, (place, start, found.error_code)
+        assert not found.error_code, (tp, start, found.error_code)
         fetched, before = MemoryRecords(bytes(found.records or b"")), start
         while (batch := fetched.next_batch()) is not None:
-            assert batch.validate_crc(), (place, batch.base_offset)
+            assert batch.validate_crc(), (tp, batch.base_offset)
             yield batch
             start = batch.next_offset
-        assert start > before, f"{name_of(place)}: nothing at {start}, though the log ends at {end}"
+        assert start > before, f"{name_of(tp)}: nothing at {start}, though the log ends at {end}"
 
 
 def records_of(found: list[DefaultRecordBatch], start: int) -> list[list[Any]]:
@@ -137,15 +135,15 @@ def producers_of(found: dict[PartitionKey, list[DefaultRecordBatch]]) -> list[di
     """The last batch of the producers that a broker still knows: what it must recognise when it comes again."""
     return [
         {
-            "topic": place[0],
-            "partition": place[1],
+            "topic": tp[0],
+            "partition": tp[1],
             "id": last.producer_id,
             "epoch": last.producer_epoch,
             "last": last.base_sequence,
             "count": last.last_offset_delta + 1,
             "base": last.base_offset,
         }
-        for place, stored in found.items()
+        for tp, stored in found.items()
         if stored and (last := stored[-1]).has_producer_id() and last.max_timestamp > PRODUCERS_STAY_KNOWN_MS
     ]
 

@@ -28,9 +28,9 @@ def coordinator_of(wires: Sequence[Wire], key: str, kind: int = GROUP) -> Wire:
     return wires[checked(found).node_id]
 
 
-def leader_of(wires: Sequence[Wire], place: PartitionKey) -> Wire:
-    leader = partitions(wires[0])[place].leader_id
-    assert leader >= 0, f"no leader: {place}"
+def leader_of(wires: Sequence[Wire], tp: PartitionKey) -> Wire:
+    leader = partitions(wires[0])[tp].leader_id
+    assert leader >= 0, f"no leader: {tp}"
     return wires[leader]
 
 
@@ -121,14 +121,14 @@ def _group(wires: Sequence[Wire], coordinator: Wire, name: str, kind: str) -> di
             [each.member_id, getattr(each, "instance_id", None), each.client_id, each.member_epoch]
             for each in sorted(group.members, key=lambda member: member.member_id)
         ],
-        "partitions": {read.name_of(place): [*at, clients.get(place)] for place, at in progress.items()},
+        "partitions": {read.name_of(tp): [*at, clients.get(tp)] for tp, at in progress.items()},
     }
 
 
 def _progress(wires: Sequence[Wire], group: str) -> dict[PartitionKey, tuple[int, int]]:
     return {
-        place: (offset, read.offset_at(leader_of(wires, place), place, LATEST)[0] - offset)
-        for place, offset in committed_offsets(wires, group).items()
+        tp: (offset, read.offset_at(leader_of(wires, tp), tp, LATEST)[0] - offset)
+        for tp, offset in committed_offsets(wires, group).items()
     }
 
 

@@ -79,8 +79,13 @@ def status_of(address):
     return retried(lambda: Commands(address).json("cluster status -o json"))
 
 
-def committed_records(wires, places):
-    return retried(lambda: {place: newer.committed_records(wires, place) for place in places})
+def committed_records(wires, partition_names):
+    return retried(
+        lambda: {
+            partition_name: newer.committed_records(wires, partition_name)
+            for partition_name in partition_names
+        }
+    )
 
 
 def go_on(expected, wires):
@@ -89,7 +94,11 @@ def go_on(expected, wires):
     repeat_last_batches(expected, Leaders(wires))
     end_open_transactions(expected, wires)
     ledger = expected["newer"]["committed"]  # its ends have moved by the markers
-    others = {place: each for place, each in expected["records"].items() if place not in ledger}
+    others = {
+        partition_name: each
+        for partition_name, each in expected["records"].items()
+        if partition_name not in ledger
+    }
     write_more(expected | {"records": others}, Leaders(wires))
 
 
@@ -108,12 +117,12 @@ def end_open_transactions(expected, wires):
         checked(coordinator.ask(END_TXN, 3, transactional_id=name, committed=commit, **producer))
     ended = {
         "records": {
-            place: [
+            partition_name: [
                 each
-                for each in expected["records"][place]
+                for each in expected["records"][partition_name]
                 if each[4].startswith(("committed", "open-to-commit"))
             ]
-            for place in stored["committed"]
+            for partition_name in stored["committed"]
         },
         "offsets": {
             "open-to-commit": stored["pending"]["open-to-commit"],

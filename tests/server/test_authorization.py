@@ -284,7 +284,7 @@ def reset_running(client, action, *never_written):
         reset_id=b"\1" * 16,
         offsets=[own.ResetOffset(topic="t", offset=8, previewed_offset=5)]
         * (action != own.ResetAction.STATUS),
-        never_written=[own.ResetPlace(topic=name) for name in never_written],
+        never_written=[own.ResetTopicPartition(topic=name) for name in never_written],
     )
     return client.ask(request, 0)
 

@@ -449,8 +449,8 @@ def _forget_that_a_member_waits(reconcile, withholding, *arguments):
 
 
 @_wraps("no-zeros-before-a-reset", RunningReset, "_commit_zeros")
-def _commit_no_zeros(commit_zeros, reset, places):
-    return commit_zeros(reset, [each for each in places if each in reset.outcomes.partitions])
+def _commit_no_zeros(commit_zeros, reset, tps):
+    return commit_zeros(reset, [each for each in tps if each in reset.outcomes.partitions])
 
 
 _returns("partitions-never-handed-back", Revocation, "end", None)

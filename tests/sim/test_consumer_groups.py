@@ -8,7 +8,7 @@ from kbroker.groups.consumer import records
 from kbroker.groups.consumer.member import Profile
 from kbroker.protocol.messages import consumer_groups as cg
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
-from tests.sim.checks.holders import HolderCheck, places_of
+from tests.sim.checks.holders import HolderCheck, partitions_of
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.cluster import SimCluster
 from tests.sim.old_registrations import leave_behind
@@ -83,9 +83,9 @@ def test_a_failover_never_finds_half_of_a_change(seconds):
         assert [] == sim.wait(joining).assignment.topic_partitions
         kept = send(sim, heartbeat("a", 2, topic_partitions=first.assignment.topic_partitions)).assignment
         send(sim, heartbeat("a", 2, topic_partitions=kept.topic_partitions))
-        given = places_of(send(sim, heartbeat("b", 3)).assignment.topic_partitions)
+        given = partitions_of(send(sim, heartbeat("b", 3)).assignment.topic_partitions)
         holders.check_told("g", "b", 3, given)
-        assert (2, places_of(first.assignment.topic_partitions)) == (
+        assert (2, partitions_of(first.assignment.topic_partitions)) == (
             len(given),
-            given | places_of(kept.topic_partitions),
+            given | partitions_of(kept.topic_partitions),
         )

@@ -18,7 +18,7 @@ def consumer_house(partitions=6, settings=None, **more):
     return house
 
 
-def places(house, partitions):
+def tps_of(house, partitions):
     """Return partitions by topic id as a set of topic names and numbers."""
     name_of = house.groups.env.topics.name_of
     return {(name_of(topic_id), each) for topic_id, some in partitions.items() for each in some}

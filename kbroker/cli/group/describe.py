@@ -258,7 +258,7 @@ async def _observe(
 
     described = await describe_group(cluster, group)
     rows = await progress_of(cluster, described)
-    ends, group_status = {row.place: row.end for row in rows if row.end is not None}, None
+    ends, group_status = {row.tp: row.end for row in rows if row.end is not None}, None
     if has_time_lag:
         from kbroker.client.progress.group_status import EXPLAINED_MAX, group_statuses_of, urgency
 
@@ -270,8 +270,8 @@ async def _observe(
         # transactions open, and showing those would make the view flicker.
         if watch:
             suspects = [each for each in group_status.partitions if each.lag and each.status != "ok"]
-            places = {each.place for each in sorted(suspects, key=urgency)[:EXPLAINED_MAX]}
-            ends = {place: end for place, end in ends.items() if place in places}
+            tps = {each.tp for each in sorted(suspects, key=urgency)[:EXPLAINED_MAX]}
+            ends = {tp: end for tp, end in ends.items() if tp in tps}
     held = await holds(cluster, ends, unreadable=group_status.unreadable if group_status else ())
     letters = await _dead_letters(cluster, group) if described.kind == SHARE else None
     retries, expired = await _retries(cluster, group) if described.kind == SHARE else ([], [])
@@ -283,13 +283,13 @@ def _table_of(seen: _Observation) -> Table:
 
 
 def _cells(seen: _Observation, rows: Sequence[Progress], *, is_for_people: bool = False) -> list[Row]:
-    statuses = {each.place: each for each in seen.group_status.partitions} if seen.group_status else {}
+    statuses = {each.tp: each for each in seen.group_status.partitions} if seen.group_status else {}
     return [
         {
             **row._asdict(),
             "state": seen.described.group_state,
-            **_hold_fields(seen.held.get(row.place)),
-            **time_lag.fields(statuses.get(row.place), is_for_people=is_for_people),
+            **_hold_fields(seen.held.get(row.tp)),
+            **time_lag.fields(statuses.get(row.tp), is_for_people=is_for_people),
         }
         for row in rows
     ]
@@ -393,13 +393,13 @@ def _most_urgent(group_status: GroupStatus, rows: list[Progress]) -> tuple[list[
     room = max(shutil.get_terminal_size().lines - SPARE_LINES - LINES_PER_MARK * marks, marks, 1)
     if len(rows) <= room:
         return rows, room - len(rows)
-    kept = {each.place for each in sorted(group_status.partitions, key=urgency)[:room]}
-    return [row for row in rows if row.place in kept], 0
+    kept = {each.tp for each in sorted(group_status.partitions, key=urgency)[:room]}
+    return [row for row in rows if row.tp in kept], 0
 
 
 def _with_short_ids(described: Description, cells: list[Row]) -> list[Row]:
     """Return rows whose member ids are abbreviated, unless that would make two of them equal."""
-    short, sharers = {}, Counter(place for member in described.members for place in member.assigned)
+    short, sharers = {}, Counter(tp for member in described.members for tp in member.assigned)
     for member in described.members:
         uuid = _LAST_UUID.search(member.member_id)
         short[member.member_id] = (uuid[0] if uuid else member.member_id)[:SHORT_ID_LENGTH]

@@ -66,14 +66,14 @@ def explain_group(group: GroupStatus, commands: ClusterCommands, *, is_watched: 
                 for topic in leftovers[:EXPLAINED_MAX]
             ],
         )
-    marked = [each for each in group.marked if not (each.is_overlooked or each.place[0] in leftovers)]
+    marked = [each for each in group.marked if not (each.is_overlooked or each.tp[0] in leftovers)]
     if not marked:
         return
     shown = marked[:EXPLAINED_MAX]
     for each in shown:
         if (seconds := each.history.still_seconds) >= STILL_SECONDS_MIN:
             paragraph(
-                f"{each.place[0]}-{each.place[1]} is {each.status}: offset {each.progress.committed} has not "
+                f"{each.tp[0]}-{each.tp[1]} is {each.status}: offset {each.progress.committed} has not "
                 f"changed for {duration_text(1000 * int(seconds))}",
                 fg=color_of({"status": each.status}),
             )
@@ -126,9 +126,9 @@ def trend_in_words(group: GroupStatus, rate: float | None) -> str:
 
 def _consume_command(each: PartitionStatus, commands: ClusterCommands) -> str:
     around = each.surroundings
-    options = ["-p", str(each.place[1]), "--from", str(around.start), "--until", str(around.stop)]
+    options = ["-p", str(each.tp[1]), "--from", str(around.start), "--until", str(around.stop)]
     options += ["-f", r"%o %s\n", "--isolation", "read_uncommitted"]
-    return commands.line("consume", each.place[0], options=options)
+    return commands.line("consume", each.tp[0], options=options)
 
 
 def _propose(words: str, lines: Iterable[str]) -> None:

@@ -201,12 +201,12 @@ def _show(
     session: Session, group: str, plan: Reset, *, is_executed: bool, outcome: Outcome | None = None
 ) -> None:
     rows = []
-    for place, new in sorted(plan.new.items()):
-        part = outcome.partitions[place] if outcome else None
-        old = part.old if part else plan.old.get(place)
-        move = {"from": old, "to": new, "effect": effect_of_move(old, new), "asked": plan.asked.get(place)}
+    for tp, new in sorted(plan.new.items()):
+        part = outcome.partitions[tp] if outcome else None
+        old = part.old if part else plan.old.get(tp)
+        move = {"from": old, "to": new, "effect": effect_of_move(old, new), "asked": plan.asked.get(tp)}
         rows.append(
-            _place_fields(place) | move | {"result": part and part.result, "detail": part and part.text}
+            _partition_fields(tp) | move | {"result": part and part.result, "detail": part and part.text}
         )
     fields = {
         "group": group,
@@ -297,8 +297,8 @@ async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) 
     async with session.cluster() as cluster:
         wanted = await requested_partitions(cluster, topics)
         old = await groups.committed(cluster, group)
-        places = [place for place in wanted if place in old]
-        if unread := sorted({topic for topic, _ in wanted} - {topic for topic, _ in places}):
+        tps = [tp for tp in wanted if tp in old]
+        if unread := sorted({topic for topic, _ in wanted} - {topic for topic, _ in tps}):
             named = ", ".join(word for word in topics if word.partition(":")[0] in unread)
             raise Failure(
                 printable(
@@ -307,14 +307,14 @@ async def delete_offsets(session: Session, group: str, topics: tuple[str, ...]) 
                 )
             )
         session.confirm(f"delete the offsets of {group} in {', '.join(topics)}?")
-        errors = await groups.delete_offsets(cluster, group, places)
-    rows = [_place_fields(place) | {"offset": old[place].offset} for place in places if errors[place] is None]
+        errors = await groups.delete_offsets(cluster, group, tps)
+    rows = [_partition_fields(tp) | {"offset": old[tp].offset} for tp in tps if errors[tp] is None]
     if rows or session.json:
         session.show(DELETED_OFFSETS, rows, beside={"group": group})
     if refusals := {f"{topic}: {say(error)}" for (topic, _), error in errors.items() if error is not None}:
         raise Failure(printable("; ".join(sorted(refusals))))
 
 
-def _place_fields(place: PartitionKey) -> dict[str, Any]:
-    topic, partition = place
+def _partition_fields(tp: PartitionKey) -> dict[str, Any]:
+    topic, partition = tp
     return {"topic": topic, "partition": partition}

@@ -87,8 +87,8 @@ def budget_of(*, is_asked: bool) -> Budget | None:
 
 def explain_unchecked_partitions(group: GroupStatus, *, is_asked: bool) -> None:
     """Say on stderr how many of a group's partitions could not be checked, and why."""
-    for doubt, places in group.doubts.items():
-        _explain(counted(len(places), "partition"), doubt, [group], is_asked=is_asked)
+    for doubt, tps in group.doubts.items():
+        _explain(counted(len(tps), "partition"), doubt, [group], is_asked=is_asked)
 
 
 def explain_unchecked_groups(groups: Iterable[GroupStatus], *, is_asked: bool) -> None:

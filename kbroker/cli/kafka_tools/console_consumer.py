@@ -141,17 +141,17 @@ async def _read(reader: Reader, flags: Namespace, start: Position, *, create: bo
     if reader.left == 0:
         return
     cluster = reader.cluster
-    places = await _partitions(cluster, flags, create=create)
-    if not places:
+    tps = await _partitions(cluster, flags, create=create)
+    if not tps:
         warn(f"Waiting for topic {flags.topic or flags.include.pattern}")
-    while not places:
+    while not tps:
         await asyncio.sleep(PAUSE_SECONDS)
-        places = await _partitions(cluster, flags, create=create)
+        tps = await _partitions(cluster, flags, create=create)
     if flags.group is not None:
-        topics = sorted({topic for topic, _ in places})
+        topics = sorted({topic for topic, _ in tps})
         await read_as_member(reader, flags.group, topics, start, stop_at_end=False)
     else:
-        chosen = places if flags.partition is None else [(flags.topic, flags.partition)]
+        chosen = tps if flags.partition is None else [(flags.topic, flags.partition)]
         await follow(reader, chosen, start)
 
 

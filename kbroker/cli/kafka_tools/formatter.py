@@ -43,22 +43,22 @@ class Formatter:
             for part in _PARTS
         }
 
-    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
+    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
         """Print all records of a batch."""
-        self.some(place, batch, records_of(batch, body_of(batch)))
+        self.some(tp, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Print only `records`, which must belong to `batch`."""
         between, end = self._marks["key.separator"], self._marks["line.separator"]
         for record in records:
-            if fields := list(self._fields(place, batch, record)):
+            if fields := list(self._fields(tp, batch, record)):
                 self._out.write(between.join(fields) + end)
 
-    def _fields(self, place: PartitionKey, batch: RecordBatch, record: Record) -> Iterator[bytes]:
+    def _fields(self, tp: PartitionKey, batch: RecordBatch, record: Record) -> Iterator[bytes]:
         if "print.timestamp" in self._enabled:
             yield (b"LogAppendTime:%d" if batch.is_log_append_time else b"CreateTime:%d") % record.timestamp
         if "print.partition" in self._enabled:
-            yield b"Partition:%d" % place[1]
+            yield b"Partition:%d" % tp[1]
         if "print.offset" in self._enabled:
             yield b"Offset:%d" % record.offset
         if "print.headers" in self._enabled:

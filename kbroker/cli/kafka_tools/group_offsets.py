@@ -143,7 +143,7 @@ async def reset(cluster: Cluster, flags: Namespace, store: Store = groups.commit
     rows: list[tuple[str, str, int, int]] = []
     try:
         async for group, _ in each_result(save, list(planned)):
-            rows += [(group, *place, offset) for place, offset in sorted(planned[group].items())]
+            rows += [(group, *tp, offset) for tp, offset in sorted(planned[group].items())]
     finally:
         if rows or not planned:  # after a failure, show the groups that were reset
             _print_offsets(flags, rows)
@@ -165,18 +165,18 @@ async def _new_offsets(cluster: Cluster, group: str, flags: Namespace) -> dict[P
         if not planned:
             print(f"\nError: No reset plan for group {printable(group)} found")
         return await _within_logs_with_notices(cluster, planned)
-    current = {place: each.offset for place, each in (await groups.committed(cluster, group)).items()}
-    places = await requested_partitions(cluster, flags.topic) if flags.topic else sorted(current)
+    current = {tp: each.offset for tp, each in (await groups.committed(cluster, group)).items()}
+    tps = await requested_partitions(cluster, flags.topic) if flags.topic else sorted(current)
     if flags.to_offset is not None:
-        return await _within_logs_with_notices(cluster, dict.fromkeys(places, flags.to_offset))
+        return await _within_logs_with_notices(cluster, dict.fromkeys(tps, flags.to_offset))
     if flags.shift_by is not None:
         try:
-            return await _within_logs_with_notices(cluster, shifted(places, current, flags.shift_by))
+            return await _within_logs_with_notices(cluster, shifted(tps, current, flags.shift_by))
         except NothingCommitted as error:
             raise Failure(f"{error}. Use --to-offset to set an absolute position") from None
     where = flags.to_datetime or flags.by_duration or (BEGINNING if flags.to_earliest else END)
-    found = await offsets_of(cluster, places, where)
-    return {place: current.get(place, found[place]) for place in places} if flags.to_current else found
+    found = await offsets_of(cluster, tps, where)
+    return {tp: current.get(tp, found[tp]) for tp in tps} if flags.to_current else found
 
 
 async def _within_logs_with_notices(
@@ -190,15 +190,13 @@ async def _within_logs_with_notices(
 
 async def delete(cluster: Cluster, flags: Namespace) -> None:
     """Delete each group's committed offsets for the partitions given with --topic."""
-    places = await requested_partitions(cluster, flags.topic)
+    tps = await requested_partitions(cluster, flags.topic)
     async for group, errors in each_result(
-        lambda group: groups.delete_offsets(cluster, group, places), flags.group
+        lambda group: groups.delete_offsets(cluster, group, tps), flags.group
     ):
         if any(errors.values()):
             print("\nError: The offsets of some partitions were not deleted.\n")
         else:
             print(f"Request succeeded for deleting offsets from group {printable(group)}.\n")
-        rows = [
-            (*place, f"Error: {say(error)}" if error else "Successful") for place, error in errors.items()
-        ]
+        rows = [(*tp, f"Error: {say(error)}" if error else "Successful") for tp, error in errors.items()]
         print_table(DELETE_COLUMNS, [dict(zip(DELETE_COLUMNS, row, strict=True)) for row in sorted(rows)])

@@ -155,8 +155,8 @@ async def _describe(cluster: Cluster, flags: Namespace) -> None:
 
 
 async def _describe_producers(cluster: Cluster, flags: Namespace) -> None:
-    place = (flags.topic, flags.partition)
-    found = (await producers_of(cluster, [place], broker=flags.broker_id))[place]
+    tp = (flags.topic, flags.partition)
+    found = (await producers_of(cluster, [tp], broker=flags.broker_id))[tp]
     rows = [
         (
             each.producer_id,
@@ -175,11 +175,11 @@ async def _describe_producers(cluster: Cluster, flags: Namespace) -> None:
 
 
 async def _abort(cluster: Cluster, flags: Namespace) -> None:
-    place = (flags.topic, flags.partition)
-    named = flags if flags.start_offset is None else await open_at(cluster, place, flags.start_offset)
+    tp = (flags.topic, flags.partition)
+    named = flags if flags.start_offset is None else await open_at(cluster, tp, flags.start_offset)
     await write_abort_marker(
         cluster,
-        place,
+        tp,
         producer_id=named.producer_id,
         producer_epoch=named.producer_epoch,
         coordinator_epoch=named.coordinator_epoch,
@@ -188,25 +188,25 @@ async def _abort(cluster: Cluster, flags: Namespace) -> None:
 
 async def _find_hanging(cluster: Cluster, flags: Namespace) -> None:
     if flags.partition is not None:
-        places = [(flags.topic, flags.partition)]
+        tps = [(flags.topic, flags.partition)]
     else:
         topics = (
             (await cluster.metadata(None)).topics
             if flags.topic is None
             else [await cluster.topic(flags.topic)]
         )
-        places = [
+        tps = [
             (topic.name or "", part.partition_index)
             for topic in topics
             for part in topic.partitions
             if flags.broker_id in (None, *part.replica_nodes)
         ]
     minutes = SILENT_MINUTES if flags.max_transaction_timeout is None else flags.max_transaction_timeout
-    found = await open_transactions(cluster, places, broker=flags.broker_id)
+    found = await open_transactions(cluster, tps, broker=flags.broker_id)
     now_ms = _now_ms()
     rows = [
         (
-            *each.place,
+            *each.tp,
             each.producer_id,
             each.producer_epoch,
             each.coordinator_epoch,

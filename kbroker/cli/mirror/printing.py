@@ -149,11 +149,11 @@ def _topic_row(topic: TopicReport, own_records: int | None) -> Row:
 
 def _group_rows(judged: Judgement) -> list[Row]:
     (group, state, reason), facts = judged.report[:3], judged.facts
-    read = (place for place, each in facts.outside.items() if each.start is not None)
-    places = sorted({*facts.source, *facts.target, *facts.surviving, *read})
+    read = (tp for tp, each in facts.outside.items() if each.start is not None)
+    tps = sorted({*facts.source, *facts.target, *facts.surviving, *read})
     verdict = state if reason else facts.choice.value or state
     row = {"kind": "group", "name": group, "verdict": verdict, "reason": reason}
-    if reason and not places:
+    if reason and not tps:
         return [{**row, "partition": None, "source": None, "target": None}]
     return [
         {
@@ -162,7 +162,7 @@ def _group_rows(judged: Judgement) -> list[Row]:
             "source": facts.source_offset(at),
             "target": facts.target_offset(at),
         }
-        for at in places
+        for at in tps
     ]
 
 

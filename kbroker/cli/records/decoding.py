@@ -47,12 +47,12 @@ class Decoding:
         self._catalog = catalog
         self._notices, self._has_hinted = 0, False
 
-    async def write(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
+    async def write(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Decode records, and pass all of them to the sink before returning."""
         # Each batch gets a new lookup, so that a schema that could not be fetched can be requested again.
         schemas = self._catalog.lookup(say) if self._catalog else None
         decoder = RecordDecoder(
-            place[0], key_as=self._key_as or AUTO, value_as=self._value_as or AUTO, schemas=schemas
+            tp[0], key_as=self._key_as or AUTO, value_as=self._value_as or AUTO, schemas=schemas
         )
         held: list[Record] = []
         held_bytes = 0
@@ -60,31 +60,31 @@ class Decoding:
             try:
                 key, value = self._parts(decoder, record)
             except NotFetched:
-                self._sink.some(place, batch, held)  # the registry may be slow, or fail
+                self._sink.some(tp, batch, held)  # the registry may be slow, or fail
                 held, held_bytes = [], 0
                 key, value = await with_schemas(partial(self._parts, decoder, record))
             if key is not None:
-                self._report(place, record, "key", key)
+                self._report(tp, record, "key", key)
             if value is not None:
-                self._report(place, record, "value", value)
+                self._report(tp, record, "value", value)
             if isinstance(self._sink, Json):
-                self._write_json(self._sink, place, record, key, value)
+                self._write_json(self._sink, tp, record, key, value)
                 continue
             key_text = record.key if key is None else _line(key)
             value_text = record.value if value is None else _line(value)
             held.append(Record(record.offset, record.timestamp, key_text, value_text, record.headers))
             held_bytes += len(key_text or b"") + len(value_text or b"")
             if held_bytes > HELD_BYTES_MAX:
-                self._sink.some(place, batch, held)
+                self._sink.some(tp, batch, held)
                 held, held_bytes = [], 0
-        self._sink.some(place, batch, held)
+        self._sink.some(tp, batch, held)
 
     def _parts(self, decoder: RecordDecoder, record: Record) -> tuple[Decoded | None, Decoded | None]:
         key = None if self._key_as is None else decoder.key(record)
         return key, None if self._value_as is None else decoder.value(record)
 
     def _write_json(
-        self, sink: Json, place: PartitionKey, record: Record, key: Decoded | None, value: Decoded | None
+        self, sink: Json, tp: PartitionKey, record: Record, key: Decoded | None, value: Decoded | None
     ) -> None:
         key_text, value_text, has_registry = record.key, record.value, self._catalog is not None
         fields: dict[str, object] = {}
@@ -93,9 +93,9 @@ class Decoding:
         if value is not None:
             value_text, described = _for_json("value", value, value_text, has_registry=has_registry)
             fields.update(described)
-        sink.one(place, Record(record.offset, record.timestamp, key_text, value_text, record.headers), fields)
+        sink.one(tp, Record(record.offset, record.timestamp, key_text, value_text, record.headers), fields)
 
-    def _report(self, place: PartitionKey, record: Record, name: str, decoded: Decoded) -> None:
+    def _report(self, tp: PartitionKey, record: Record, name: str, decoded: Decoded) -> None:
         reason = decoded.reason
         if self._catalog is None and decoded.form is Form.HEX and not self._has_hinted and decoded.is_framed:
             self._has_hinted = True
@@ -105,7 +105,7 @@ class Decoding:
         self._notices += 1
         last = "; further cases are not reported" * (self._notices == NOTICES_MAX)
         words = f"the {name} at offset {record.offset} is printed as {decoded.form}: {reason}"
-        click.echo(printable(f"{name_of(place)}: {words}{last}"), err=True)
+        click.echo(printable(f"{name_of(tp)}: {words}{last}"), err=True)
 
 
 def _for_json(

@@ -20,8 +20,8 @@ DATA: dict[str, Part] = {
     ),
 }
 OTHERS: dict[str, Part] = {
-    "t": lambda place, _: place[0].encode(),
-    "p": lambda place, _: b"%d" % place[1],
+    "t": lambda tp, _: tp[0].encode(),
+    "p": lambda tp, _: b"%d" % tp[1],
     "o": lambda _, record: b"%d" % record.offset,
     "T": lambda _, record: b"%d" % record.timestamp,
     "S": lambda _, record: b"%d" % length(record.value),
@@ -66,7 +66,7 @@ def length(data: bytes | None) -> int:
 
 
 def _shown(part: Part, show: Callable[[bytes], bytes]) -> Part:
-    return lambda place, record: show(part(place, record))
+    return lambda tp, record: show(part(tp, record))
 
 
 def _unescaped(match: re.Match[bytes]) -> bytes:

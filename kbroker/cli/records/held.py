@@ -14,10 +14,10 @@ from kbroker.model import PartitionKey
 
 def held_text(cluster: Cluster, held: Mapping[PartitionKey, Hold]) -> str:
     """Return a message that names each transaction with the offsets at which it stopped the reading, and what to do."""
-    places: dict[str, list[str]] = defaultdict(list)
-    for place, hold in sorted(held.items()):
-        places[_name(hold)].append(f"{name_of(place)} from offset {hold.offset}")
-    causes = some([f"{name} holds back {some(where)}" for name, where in places.items()])
+    held_back: dict[str, list[str]] = defaultdict(list)
+    for tp, hold in sorted(held.items()):
+        held_back[_name(hold)].append(f"{name_of(tp)} from offset {hold.offset}")
+    causes = some([f"{name} holds back {some(where)}" for name, where in held_back.items()])
     if any(each.transaction and each.transaction.status is Status.HANGING for each in held.values()):
         finding = cluster.commands.line("transaction find-hanging")
         advice = f"No coordinator will end a hanging transaction. Run `{finding}`"

@@ -97,9 +97,9 @@ class Reader:
         # Hide the progress line if stdout is a terminal, because the records would garble it.
         self._progress = Progress("reading", wanted=progress and not sys.stdout.isatty())
 
-    async def offsets_of(self, places: list[PartitionKey], where: Position) -> dict[PartitionKey, int]:
+    async def offsets_of(self, tps: list[PartitionKey], where: Position) -> dict[PartitionKey, int]:
         """Return the offset of a position in each partition, as this reader's isolation level sees it."""
-        return await offsets_of(self.cluster, places, where, isolation=self._isolation)
+        return await offsets_of(self.cluster, tps, where, isolation=self._isolation)
 
     async def read_stored(
         self, starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int]
@@ -109,11 +109,11 @@ class Reader:
         `ends` has the high watermarks. A partition stops at its end, or at the --until position if that is earlier.
         """
         readable = await self.offsets_of(list(starts), END)
-        stops = {place: max(end, ends[place]) for place, end in readable.items()}
+        stops = {tp: max(end, ends[tp]) for tp, end in readable.items()}
         if self._until is not None:
             limits = await offsets_of(self.cluster, starts, self._until)
-            stops = {place: min(stop, limits[place]) for place, stop in stops.items()}
-        await self.read(starts, {place: min(stop, readable[place]) for place, stop in stops.items()})
+            stops = {tp: min(stop, limits[tp]) for tp, stop in stops.items()}
+        await self.read(starts, {tp: min(stop, readable[tp]) for tp, stop in stops.items()})
         return stops
 
     async def read_held(self, stops: Mapping[PartitionKey, int]) -> None:
@@ -132,53 +132,53 @@ class Reader:
             named = await holds(self.cluster, stops)
             await self._read_released(stops)  # a transaction may have ended during that lookup
             self.held = {
-                place: Hold(self.written[place], named[place].transaction if place in named else None)
-                for place in self._unread(stops)
+                tp: Hold(self.written[tp], named[tp].transaction if tp in named else None)
+                for tp in self._unread(stops)
             }
 
     def _unread(self, stops: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-        return {place: stop for place, stop in stops.items() if self.left != 0 and self.written[place] < stop}
+        return {tp: stop for tp, stop in stops.items() if self.left != 0 and self.written[tp] < stop}
 
     async def _read_released(self, stops: Mapping[PartitionKey, int]) -> None:
         readable = await self.offsets_of(list(stops), END)
         await self.read(
-            {place: self.written[place] for place in stops},
-            {place: min(stop, readable[place]) for place, stop in stops.items()},
+            {tp: self.written[tp] for tp in stops},
+            {tp: min(stop, readable[tp]) for tp, stop in stops.items()},
         )
 
     async def read(self, starts: Mapping[PartitionKey, int], ends: Mapping[PartitionKey, int] | None) -> None:
         """Read from the offsets in `starts` up to those in `ends`, or indefinitely if `ends` is None."""
-        open_places = {place for place in starts if ends is None or starts[place] < ends[place]}
+        open_tps = {tp for tp in starts if ends is None or starts[tp] < ends[tp]}
         self.written.update(starts)
 
-        def fail_unless_past_end(place: PartitionKey, offset: int, damage: Withheld | None) -> None:
-            if ends is None or offset < ends[place]:
+        def fail_unless_past_end(tp: PartitionKey, offset: int, damage: Withheld | None) -> None:
+            if ends is None or offset < ends[tp]:
                 raise ClientError(
-                    unreadable_text(place, offset) if damage is None else self._damage_text(place, damage)
+                    unreadable_text(tp, offset) if damage is None else self._damage_text(tp, damage)
                 )
 
         consumer = Consumer(
             self.cluster,
-            {place: starts[place] for place in open_places},
+            {tp: starts[tp] for tp in open_tps},
             isolation=self._isolation,
             on_stall=lambda words: click.echo(words, err=True),
             on_unreadable=fail_unless_past_end,
         )
-        if not open_places:
+        if not open_tps:
             return
         with self._progress as progress:
             async with contextlib.aclosing(consumer.read()) as chunks:
                 async for chunk in chunks:
-                    end = None if ends is None else ends[chunk.place]
+                    end = None if ends is None else ends[chunk.tp]
                     if isinstance(chunk, Gap):
                         report_gap(chunk)
-                        self.written[chunk.place] = chunk.found
+                        self.written[chunk.tp] = chunk.found
                     else:
                         await self.write(chunk, end)
                         progress.show(self._bytes, self.records)
-                    if end is not None and self.written[chunk.place] >= end:
-                        open_places.discard(chunk.place)
-                    if not open_places or self.left == 0:
+                    if end is not None and self.written[chunk.tp] >= end:
+                        open_tps.discard(chunk.tp)
+                    if not open_tps or self.left == 0:
                         return
 
     async def write(self, chunk: Chunk, end: int | None) -> None:
@@ -186,7 +186,7 @@ class Reader:
 
         If stdout fails, the partition's position is rolled back, so that unprinted records are not committed.
         """
-        before = self.written[chunk.place]
+        before = self.written[chunk.tp]
         try:
             try:
                 await self._write(chunk, end)
@@ -195,12 +195,12 @@ class Reader:
             finally:
                 sys.stdout.flush()
         except OSError:
-            self.written[chunk.place] = before
+            self.written[chunk.tp] = before
             raise
 
     async def _write(self, chunk: Chunk, end: int | None) -> None:
         if self._search is not None:
-            self._search.begin(chunk.place)
+            self._search.begin(chunk.tp)
         for batch in chunk.batches:
             if self.left == 0 or (end is not None and batch.base_offset >= end):
                 break
@@ -209,7 +209,7 @@ class Reader:
                 if not self._write_whole(chunk, batch, end):
                     await self._write_selected(chunk, batch, end)
             if self.left != 0:
-                self.written[chunk.place] = batch.next_offset if end is None else min(batch.next_offset, end)
+                self.written[chunk.tp] = batch.next_offset if end is None else min(batch.next_offset, end)
 
     def _write_whole(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> bool:
         """Write a batch if all its records are wanted as they are, and none is damaged. Return whether it was written."""
@@ -218,13 +218,13 @@ class Reader:
         if not (whole and is_plain and (self.left is None or self.left >= batch.count)):
             return False
         try:
-            self._sink.batch(chunk.place, batch)
+            self._sink.batch(chunk.tp, batch)
         except Damaged:
             return False
         self.records += batch.count
         if self.left is not None:
             self.left -= batch.count
-            self.written[chunk.place] = batch.next_offset
+            self.written[chunk.tp] = batch.next_offset
         return True
 
     async def _write_selected(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
@@ -236,17 +236,17 @@ class Reader:
             self.left -= len(some)
         if some:
             if self._decoding is None:
-                self._sink.some(chunk.place, batch, some)
+                self._sink.some(chunk.tp, batch, some)
             else:
-                await self._decoding.write(chunk.place, batch, some)
+                await self._decoding.write(chunk.tp, batch, some)
             self.records += len(some)
-            self.written[chunk.place] = some[-1].offset + 1
+            self.written[chunk.tp] = some[-1].offset + 1
         if damage is not None and self.left != 0:
-            raise ClientError(self._damage_text(chunk.place, damage, batch))
+            raise ClientError(self._damage_text(chunk.tp, damage, batch))
 
-    def _damage_text(self, place: PartitionKey, damage: Damaged, batch: RecordBatch | None = None) -> str:
+    def _damage_text(self, tp: PartitionKey, damage: Damaged, batch: RecordBatch | None = None) -> str:
         """Return the message for damage, with the commands that skip it. `batch` is None if the broker withholds it."""
-        (topic, partition), after = place, damage.offsets.stop
+        (topic, partition), after = tp, damage.offsets.stop
         resuming = self.cluster.commands.line(
             "consume", topic, options=["-p", str(partition), "--from", str(after), *self._isolation_option]
         )
@@ -256,7 +256,7 @@ class Reader:
             if isinstance(damage, Withheld) and damage.is_tiered
             else _advice_for_groups(self.cluster, f"{topic}:{partition}", batch, after)
         )
-        return f"{name_of(place)}: {damage}. To continue after the damage, run `{resuming}`. {advice}"
+        return f"{name_of(tp)}: {damage}. To continue after the damage, run `{resuming}`. {advice}"
 
 
 def _advice_for_groups(cluster: Cluster, partition: str, batch: RecordBatch | None, after: int) -> str:
@@ -297,14 +297,14 @@ def _until_damage(
 def report_gap(gap: Gap) -> None:
     """Report on stderr that a range of offsets no longer exists and was skipped."""
     click.echo(
-        f"{name_of(gap.place)}: offsets {gap.wanted} to {gap.found - 1} no longer exist and were skipped",
+        f"{name_of(gap.tp)}: offsets {gap.wanted} to {gap.found - 1} no longer exist and were skipped",
         err=True,
     )
 
 
-async def check_until(cluster: Cluster, places: list[PartitionKey], until: Position) -> None:
+async def check_until(cluster: Cluster, tps: list[PartitionKey], until: Position) -> None:
     """Reject an --until offset that is beyond the end and looks like a timestamp, because it would exclude nothing."""
-    ends = await known_offsets(cluster, places, LATEST) if until.offset else {}
+    ends = await known_offsets(cluster, tps, LATEST) if until.offset else {}
     if ends and (words := mistaken_end(until, max(ends.values()))):
         raise click.BadParameter(words, param_hint="--until")
 
@@ -332,27 +332,27 @@ async def follow(reader: Reader, chosen: list[PartitionKey], where: Position) ->
         if reading in await until_one_ends([reading, waiting]):
             return reading.result()
         returned = await _offsets_at(reader, sorted(waiting.result()), where)
-        for place, offset in returned.items():
-            click.echo(f"{name_of(place)} is available again. Reading from offset {offset}", err=True)
+        for tp, offset in returned.items():
+            click.echo(f"{name_of(tp)} is available again. Reading from offset {offset}", err=True)
         starts = reader.written | returned
     await reader.read(starts, None)
 
 
-async def _until_some_answer(cluster: Cluster, places: list[PartitionKey]) -> list[PartitionKey]:
+async def _until_some_answer(cluster: Cluster, tps: list[PartitionKey]) -> list[PartitionKey]:
     while True:
         await asyncio.sleep(ASK_AGAIN_SECONDS)
         cluster.forget_silence()
-        if found := await cluster.retry(lambda: known_offsets(cluster, places, LATEST)):
+        if found := await cluster.retry(lambda: known_offsets(cluster, tps, LATEST)):
             return list(found)
 
 
-def _report_waiting(places: list[PartitionKey]) -> None:
-    click.echo(f"waiting for {', '.join(map(name_of, places))}: no leader is responding", err=True)
+def _report_waiting(tps: list[PartitionKey]) -> None:
+    click.echo(f"waiting for {', '.join(map(name_of, tps))}: no leader is responding", err=True)
 
 
-async def _offsets_at(reader: Reader, places: list[PartitionKey], where: Position) -> dict[PartitionKey, int]:
+async def _offsets_at(reader: Reader, tps: list[PartitionKey], where: Position) -> dict[PartitionKey, int]:
     """Return the offset of `where` in each partition, and print a notice if it is beyond the end of all of them."""
-    offsets = await reader.offsets_of(places, where)
+    offsets = await reader.offsets_of(tps, where)
     words = positions.beyond(where, offsets)
     if words:
         click.echo(words, err=True)
@@ -383,7 +383,7 @@ async def read_as_member(
 
 async def _committed(cluster: Cluster, group: str, assignment: list[PartitionKey]) -> dict[PartitionKey, int]:
     known = await groups.committed(cluster, group, assignment) if assignment else {}
-    return {place: each.offset for place, each in known.items()}
+    return {tp: each.offset for tp, each in known.items()}
 
 
 async def _starts(
@@ -393,9 +393,9 @@ async def _starts(
     where: Position | None,
 ) -> dict[PartitionKey, int]:
     """Return each partition's start: the group's committed offset or, if there is none, the position given by --from."""
-    new = [place for place in assignment if place not in committed]
+    new = [tp for tp in assignment if tp not in committed]
     begin = await _offsets_at(reader, new, where or BEGINNING) if new else {}
-    return {place: committed[place] if place in committed else begin[place] for place in assignment}
+    return {tp: committed[tp] if tp in committed else begin[tp] for tp in assignment}
 
 
 async def _read_generation(
@@ -412,7 +412,7 @@ async def _read_generation(
     reader.written = dict(starts)
 
     async def commit() -> None:
-        moved = {place: offset for place, offset in reader.written.items() if committed.get(place) != offset}
+        moved = {tp: offset for tp, offset in reader.written.items() if committed.get(tp) != offset}
         if moved:
             await member.commit(moved)
             committed.update(moved)

@@ -38,13 +38,13 @@ def searching(
         schemas = catalog.lookup(say, is_strict=True) if catalog else None
         return RecordDecoder(topic, key_as=key_as or AUTO, value_as=value_as or AUTO, schemas=schemas)
 
-    def on_unjudged(place: PartitionKey, record: Record) -> None:
+    def on_unjudged(tp: PartitionKey, record: Record) -> None:
         nonlocal unjudged
         unjudged += 1
         if unjudged == 1:
             words = f"the record at offset {record.offset} was skipped, because the filter cannot decode it"
             hint = "" if catalog else "; Avro and Protobuf need --schema-registry URL"
-            click.echo(printable(f"{name_of(place)}: {words}{hint}"), err=True)
+            click.echo(printable(f"{name_of(tp)}: {words}{hint}"), err=True)
 
     try:
         search = Search(criteria, decoder_of, on_unjudged)

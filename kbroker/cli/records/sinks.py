@@ -21,10 +21,10 @@ from kbroker.protocol.records import Record, RecordBatch
 class Sink(Protocol):
     """Writes consumed records in one output format."""
 
-    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
+    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
         """Write all records of a batch. If the batch cannot be decoded, raise Damaged without writing any record."""
 
-    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Write only `records`, which were already decoded from `batch`."""
 
 
@@ -34,11 +34,11 @@ class Values:
     def __init__(self, out: BinaryIO, *, safe: bool) -> None:
         self._out, self._safe = out, safe
 
-    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
+    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
         """Write the batch's values. Keys and headers are not decoded, which is faster."""
         self._write(values_of(batch, body_of(batch)))
 
-    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         self._write([record.value for record in records])
 
     def _write(self, values: list[bytes | None]) -> None:
@@ -55,10 +55,10 @@ class Pairs:
     def __init__(self, out: BinaryIO, separator: bytes, *, safe: bool) -> None:
         self._out, self._separator, self._safe = out, separator, safe
 
-    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
-        self.some(place, batch, records_of(batch, body_of(batch)))
+    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
+        self.some(tp, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         pieces: list[bytes] = []
         for record in records:
             key, value = record.key or b"", record.value or b""
@@ -76,13 +76,13 @@ class Formatted:
         self._out = out
         self._parts = parse_format(text, shown if safe else None)
 
-    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
-        self.some(place, batch, records_of(batch, body_of(batch)))
+    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
+        self.some(tp, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         parts = self._parts
         pieces = [
-            part if isinstance(part, bytes) else part(place, record) for record in records for part in parts
+            part if isinstance(part, bytes) else part(tp, record) for record in records for part in parts
         ]
         self._out.write(b"".join(pieces))
 
@@ -94,16 +94,16 @@ class Json:
         self._out, self._safe = out, safe
         self._encode = msgspec.json.Encoder().encode
 
-    def batch(self, place: PartitionKey, batch: RecordBatch) -> None:
-        self.some(place, batch, records_of(batch, body_of(batch)))
+    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
+        self.some(tp, batch, records_of(batch, body_of(batch)))
 
-    def some(self, place: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
+    def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         encode = self._encode
-        self._write([encode(document(place, record)) for record in records])
+        self._write([encode(document(tp, record)) for record in records])
 
-    def one(self, place: PartitionKey, record: Record, fields: Mapping[str, object]) -> None:
+    def one(self, tp: PartitionKey, record: Record, fields: Mapping[str, object]) -> None:
         """Write one record, and add `fields` to its JSON object."""
-        found = document(place, record)
+        found = document(tp, record)
         found.update(fields)
         self._write([self._encode(found)])
 

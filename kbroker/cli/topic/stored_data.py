@@ -104,8 +104,8 @@ async def size(session: Session, topics: tuple[str, ...], internal: bool, by_par
 
 
 def _replica_sizes(topic: str, part: MetadataResponsePartition, disks: Mapping[int, DiskUse]) -> list[int]:
-    place = (topic, part.partition_index)
-    return [disks[node].sizes.get(place, 0) for node in part.replica_nodes if node in disks]
+    tp = (topic, part.partition_index)
+    return [disks[node].sizes.get(tp, 0) for node in part.replica_nodes if node in disks]
 
 
 def _summed(partitions: list[list[int]]) -> dict[str, Any]:

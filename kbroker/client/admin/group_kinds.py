@@ -104,7 +104,7 @@ async def _classic(coordinator: Connection, found: Any) -> Description | None:
             each.group_instance_id,
             each.client_id,
             each.client_host,
-            _classic_places(each.member_assignment) if found.protocol_type == CONSUMER else [],
+            _classic_partitions(each.member_assignment) if found.protocol_type == CONSUMER else [],
             CLASSIC,
         )
         for each in found.members
@@ -114,7 +114,7 @@ async def _classic(coordinator: Connection, found: Any) -> Description | None:
     )
 
 
-def _classic_places(assignment: bytes) -> list[PartitionKey]:
+def _classic_partitions(assignment: bytes) -> list[PartitionKey]:
     try:
         read = consumer_protocol.read(consumer_protocol.ConsumerProtocolAssignment, assignment)
     except ProtocolError:  # the group is rebalancing, or the client uses a custom format
@@ -129,10 +129,10 @@ async def _consumer(coordinator: Connection, found: Any) -> Description:
             each.instance_id,
             each.client_id,
             each.client_host,
-            _places(each.assignment.topic_partitions),
+            _partitions_of(each.assignment.topic_partitions),
             _MEMBER_PROTOCOLS.get(each.member_type),
             each.member_epoch,
-            _places(each.target_assignment.topic_partitions),
+            _partitions_of(each.target_assignment.topic_partitions),
         )
         for each in found.members
     ]
@@ -149,7 +149,7 @@ async def _share(coordinator: Connection, found: Any) -> Description:
             None,
             each.client_id,
             each.client_host,
-            _places(each.assignment.topic_partitions),
+            _partitions_of(each.assignment.topic_partitions),
             SHARE,
             each.member_epoch,
         )
@@ -159,7 +159,7 @@ async def _share(coordinator: Connection, found: Any) -> Description:
     return Description(found.group_id, SHARE, found.group_state, SHARE, found.assignor_name, members, *epochs)
 
 
-def _places(topics: Iterable[Any]) -> list[PartitionKey]:
+def _partitions_of(topics: Iterable[Any]) -> list[PartitionKey]:
     return sorted((each.topic_name, index) for each in topics for index in each.partitions)
 
 

@@ -139,15 +139,15 @@ _NOT_FOUND = ErrorCode.GROUP_ID_NOT_FOUND
 async def committed(
     cluster: Cluster,
     group: str,
-    places: Iterable[PartitionKey] | None = None,
+    tps: Iterable[PartitionKey] | None = None,
     *,
     require_stable: bool = False,
 ) -> dict[PartitionKey, Committed]:
-    """Return a group's committed offsets for `places`, or for all partitions. Partitions without one are left out.
+    """Return a group's committed offsets for `tps`, or for all partitions. Partitions without one are left out.
 
-    For a share group without `places`, return the start offsets. `require_stable` waits for open transactions.
+    For a share group without `tps`, return the start offsets. `require_stable` waits for open transactions.
     """
-    request = OffsetFetchRequest(group_id=group, topics=None if places is None else _by_topic(places))
+    request = OffsetFetchRequest(group_id=group, topics=None if tps is None else _by_topic(tps))
 
     async def fetch() -> dict[PartitionKey, Committed]:
         coordinator = await cluster.coordinator(group)
@@ -166,17 +166,17 @@ async def committed(
         return found
 
     found = await cluster.retry(fetch)
-    if found or places is not None or not await share_offsets.is_share_group(cluster, group):
+    if found or tps is not None or not await share_offsets.is_share_group(cluster, group):
         return found
     starts = (await share_offsets.start_offsets(cluster, group)).items()
-    return {place: Committed(at.offset, "", at.leader_epoch) for place, at in starts if at.offset is not None}
+    return {tp: Committed(at.offset, "", at.leader_epoch) for tp, at in starts if at.offset is not None}
 
 
 async def pending_in_transactions(
-    cluster: Cluster, group: str, places: Iterable[PartitionKey]
+    cluster: Cluster, group: str, tps: Iterable[PartitionKey]
 ) -> set[PartitionKey]:
-    """Return those of `places` in which an open transaction has sent an offset for the group. Asks only once."""
-    request = OffsetFetchRequest(group_id=group, topics=_by_topic(places), require_stable=True)
+    """Return those of `tps` in which an open transaction has sent an offset for the group. Asks only once."""
+    request = OffsetFetchRequest(group_id=group, topics=_by_topic(tps), require_stable=True)
     coordinator = await cluster.coordinator(group)
     answer = await coordinator.ask(request, oldest=ONE_GROUP, newest=ONE_GROUP)
     raise_error(answer)
@@ -188,9 +188,9 @@ async def pending_in_transactions(
     }
 
 
-def _by_topic(places: Iterable[PartitionKey]) -> list[OffsetFetchRequestTopic]:
+def _by_topic(tps: Iterable[PartitionKey]) -> list[OffsetFetchRequestTopic]:
     topics: dict[str, list[int]] = defaultdict(list)
-    for topic, partition in places:
+    for topic, partition in tps:
         topics[topic].append(partition)
     return [OffsetFetchRequestTopic(name=name, partition_indexes=parts) for name, parts in topics.items()]
 
@@ -266,12 +266,12 @@ async def commit(
 
 
 async def delete_offsets(
-    cluster: Cluster, group: str, places: Iterable[PartitionKey]
+    cluster: Cluster, group: str, tps: Iterable[PartitionKey]
 ) -> dict[PartitionKey, KafkaError | None]:
     """Delete committed offsets, and return the error of each partition. A share group deletes only whole topics."""
-    places = list(places)
+    tps = list(tps)
     topics: dict[str, list[OffsetDeleteRequestPartition]] = defaultdict(list)
-    for topic, partition in places:
+    for topic, partition in tps:
         topics[topic].append(OffsetDeleteRequestPartition(partition_index=partition))
     request = OffsetDeleteRequest(
         group_id=group,
@@ -292,9 +292,9 @@ async def delete_offsets(
     except KafkaError as error:
         if error.code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
             raise
-    for topic, partition in (await committed(cluster, group)).keys() - set(places):
+    for topic, partition in (await committed(cluster, group)).keys() - set(tps):
         if topic in topics:
             why = f"a share group's offsets can only be deleted for whole topics. Specify {topic}-{partition} too"
             raise KafkaError(ErrorCode.INVALID_REQUEST, why)
     errors = await share_offsets.delete_start_offsets(cluster, group, topics)
-    return {place: errors[place[0]] for place in places}
+    return {tp: errors[tp[0]] for tp in tps}

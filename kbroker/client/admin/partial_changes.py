@@ -23,7 +23,7 @@ class Commits:
 
     def check(self, codes: Mapping[PartitionKey, int]) -> None:
         """Record the error code of each partition in one response, and raise the first error."""
-        self._accepted.update(place for place, code in codes.items() if not code)
+        self._accepted.update(tp for tp, code in codes.items() if not code)
         code = next(filter(None, codes.values()), 0)
         if not code:
             return
@@ -34,14 +34,14 @@ class Commits:
             raise PartlyApplied(
                 error.code,
                 f"only some offsets of group {self._group} were changed. The group was moved in "
-                f"{listed_places(self._accepted)}, but not in {listed_places(rejected)}: "
+                f"{listed_partitions(self._accepted)}, but not in {listed_partitions(rejected)}: "
                 f"{SENTENCES.get(error.code, 'the broker rejected the offsets')}",
             )
 
 
-def listed_places(places: Iterable[PartitionKey]) -> str:
+def listed_partitions(tps: Iterable[PartitionKey]) -> str:
     """Format partitions by topic, such as "orders:0,1 and payroll:0"."""
     return " and ".join(
         f"{topic}:{','.join(str(index) for _, index in some)}"
-        for topic, some in groupby(sorted(places), key=lambda place: place[0])
+        for topic, some in groupby(sorted(tps), key=lambda tp: tp[0])
     )

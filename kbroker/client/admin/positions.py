@@ -23,31 +23,29 @@ BEGINNING, END = Position(time_ms=EARLIEST), Position(time_ms=LATEST)
 
 
 async def offsets_of(
-    cluster: Cluster, places: Iterable[PartitionKey], where: Position, *, isolation: int = READ_UNCOMMITTED
+    cluster: Cluster, tps: Iterable[PartitionKey], where: Position, *, isolation: int = READ_UNCOMMITTED
 ) -> dict[PartitionKey, int]:
     """Resolve a position to an offset within each partition's log. A time after the last record resolves to the end.
 
     Under read_committed, END is the last stable offset, and `last` counts back from that offset.
     """
-    places = list(places)
+    tps = list(tps)
     if where == END:
-        ends = await offsets_at(cluster, dict.fromkeys(places, LATEST), isolation=isolation)
-        return {place: ends[place].offset for place in places}
+        ends = await offsets_at(cluster, dict.fromkeys(tps, LATEST), isolation=isolation)
+        return {tp: ends[tp].offset for tp in tps}
     if where.time_ms is not None:
-        found = await offsets_at(cluster, dict.fromkeys(places, where.time_ms))
-        missing = [place for place in places if found[place].offset < 0]
+        found = await offsets_at(cluster, dict.fromkeys(tps, where.time_ms))
+        missing = [tp for tp in tps if found[tp].offset < 0]
         ends = await offsets_at(cluster, dict.fromkeys(missing, LATEST)) if missing else {}
-        return {place: (ends if place in ends else found)[place].offset for place in places}
+        return {tp: (ends if tp in ends else found)[tp].offset for tp in tps}
     if where.last is None:
-        return await within_logs(cluster, dict.fromkeys(places, where.offset or 0))
-    ends = await offsets_at(cluster, dict.fromkeys(places, LATEST), isolation=isolation)
-    return await within_logs(cluster, {place: ends[place].offset - where.last for place in places})
+        return await within_logs(cluster, dict.fromkeys(tps, where.offset or 0))
+    ends = await offsets_at(cluster, dict.fromkeys(tps, LATEST), isolation=isolation)
+    return await within_logs(cluster, {tp: ends[tp].offset - where.last for tp in tps})
 
 
 async def within_logs(cluster: Cluster, wanted: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     """Clamp each offset to the range from its partition's log start offset to its high watermark."""
     first = await offsets_at(cluster, dict.fromkeys(wanted, EARLIEST))
     last = await offsets_at(cluster, dict.fromkeys(wanted, LATEST))
-    return {
-        place: min(max(offset, first[place].offset), last[place].offset) for place, offset in wanted.items()
-    }
+    return {tp: min(max(offset, first[tp].offset), last[tp].offset) for tp, offset in wanted.items()}

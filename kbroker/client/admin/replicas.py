@@ -49,8 +49,8 @@ def plan(
     )
     led: Counter[int] = Counter()
     left = dict(rooms or {})
-    for place, partition in changing.items():
-        size = (sizes or {}).get(place, 0)
+    for tp, partition in changing.items():
+        size = (sizes or {}).get(tp, 0)
         full = {broker for broker, room in left.items() if room < size}
         chosen = _choose(partition, racks, factor, held, cordoned, full)
         for broker in (left.keys() & chosen).difference(partition.replica_nodes):
@@ -62,7 +62,7 @@ def plan(
         )
         first = min(chosen, key=lambda each: (each not in racks, led[each], each != partition.leader_id))
         led[first] += 1
-        targets[place] = [first, *(each for each in chosen if each != first)]
+        targets[tp] = [first, *(each for each in chosen if each != first)]
     return targets
 
 

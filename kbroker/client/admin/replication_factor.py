@@ -25,8 +25,8 @@ async def begin_moves(
     cordoned = [node for node, disk in disks.items() if disk.cordoned]
     sizes: dict[PartitionKey, int] = {}  # the size of each partition's largest replica
     for disk in disks.values():
-        for place, size in disk.sizes.items():
-            sizes[place] = max(size, sizes.get(place, 0))
+        for tp, size in disk.sizes.items():
+            sizes[tp] = max(size, sizes.get(tp, 0))
     if targets := replicas.plan(
         topics, racks, factor, moving, cordoned, rooms=await rooms(cluster), sizes=sizes
     ):

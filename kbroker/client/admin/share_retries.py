@@ -37,7 +37,7 @@ async def retries_of(cluster: Cluster, group: str) -> Retries:
     answers = (await cluster.ask_each(brokers, ask)).values()
     waiting = {(each.topic, each.partition): each for answer in answers for each in answer.waiting}
     expired = summed(each for answer in answers for each in answer.expired_locks)
-    return Retries([waiting[place] for place in sorted(waiting)], expired)
+    return Retries([waiting[tp] for tp in sorted(waiting)], expired)
 
 
 def summed(counts: Iterable[PartitionExpiredLocks]) -> list[PartitionExpiredLocks]:
@@ -48,4 +48,4 @@ def summed(counts: Iterable[PartitionExpiredLocks]) -> list[PartitionExpiredLock
         if total is not each:
             total.records += each.records
             total.last_ago_ms = min(total.last_ago_ms, each.last_ago_ms)
-    return [totals[place] for place in sorted(totals)]
+    return [totals[tp] for tp in sorted(totals)]

@@ -28,14 +28,14 @@ async def tiers_of(
     }
 
 
-async def may_be_remote(leader: Connection, place: PartitionKey, offset: int) -> bool:
+async def may_be_remote(leader: Connection, tp: PartitionKey, offset: int) -> bool:
     """Return whether an offset may exist only in the bucket.
 
     Also True if the broker no longer leads the tiered partition.
     """
     return any(
-        all(offset < each.local_start for each in topic.partitions if each.partition == place[1])
-        for topic in await _ask(leader, [place[0]])
+        all(offset < each.local_start for each in topic.partitions if each.partition == tp[1])
+        for topic in await _ask(leader, [tp[0]])
     )
 
 

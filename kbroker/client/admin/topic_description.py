@@ -34,8 +34,8 @@ async def cleanup_policy(cluster: Cluster, topic: str) -> str | None:
 async def partitions_of(cluster: Cluster, topic: MetadataResponseTopic) -> list[dict[str, Any]]:
     """Return each partition's replicas, offsets and tier sizes. A value is None if the leader does not report it."""
     name = topic.name or ""
-    places = [(name, part.partition_index) for part in topic.partitions]
-    first = await topics_and_configs.known_offsets(cluster, places, topics_and_configs.EARLIEST)
+    tps = [(name, part.partition_index) for part in topic.partitions]
+    first = await topics_and_configs.known_offsets(cluster, tps, topics_and_configs.EARLIEST)
     last = await topics_and_configs.known_offsets(cluster, first, topics_and_configs.LATEST)
     tiers = await tiers_of(cluster, [name], {part.leader_id for part in topic.partitions})
     return [

@@ -276,39 +276,37 @@ async def offsets_at(
         by_leader = await cluster.by_leader(wanted)
         answers = await asyncio.gather(
             *(
-                _offsets_within_quota(cluster, node, {place: wanted[place] for place in places}, isolation)
-                for node, places in by_leader.items()
+                _offsets_within_quota(cluster, node, {tp: wanted[tp] for tp in tps}, isolation)
+                for node, tps in by_leader.items()
             )
         )
-        return {place: _found(place, part) for answer in answers for place, part in answer.items()}
+        return {tp: _found(tp, part) for answer in answers for tp, part in answer.items()}
 
     return await cluster.retry(ask_all)
 
 
-async def known_ranges(cluster: Cluster, places: Iterable[PartitionKey]) -> dict[PartitionKey, range]:
+async def known_ranges(cluster: Cluster, tps: Iterable[PartitionKey]) -> dict[PartitionKey, range]:
     """Return each partition's offsets from its start to its end, omitting partitions as `known_offsets` does."""
-    starts = await known_offsets(cluster, places, EARLIEST)
+    starts = await known_offsets(cluster, tps, EARLIEST)
     ends = await known_offsets(cluster, starts, LATEST)
-    return {place: range(starts[place], end) for place, end in ends.items()}
+    return {tp: range(starts[tp], end) for tp, end in ends.items()}
 
 
 async def known_offsets(
-    cluster: Cluster, places: Iterable[PartitionKey], when: int, *, isolation: int = READ_UNCOMMITTED
+    cluster: Cluster, tps: Iterable[PartitionKey], when: int, *, isolation: int = READ_UNCOMMITTED
 ) -> dict[PartitionKey, int]:
     """Return the offsets for the timestamp `when`, omitting partitions whose leader does not report an offset in time."""
-    wanted = list(places)
+    wanted = list(tps)
     # Try the cached leaders first. They are usually still correct, and Metadata for thousands of topics costs more than
     # ListOffsets.
     answers = await _ask_leaders(cluster, wanted, when, isolation)
-    found = {place: part.offset for place, part in answers.items() if not part.error_code}
+    found = {tp: part.offset for tp, part in answers.items() if not part.error_code}
     missing, deadline = set(wanted) - found.keys(), time.monotonic() + cluster.short_wait_seconds
     while missing:
         await cluster.metadata(sorted({topic for topic, _ in missing}))
         answers = await _ask_leaders(cluster, missing, when, isolation)
-        missing = {place for place, part in answers.items() if code_of(part.error_code).retriable}
-        found |= {
-            place: _found(place, part).offset for place, part in answers.items() if place not in missing
-        }
+        missing = {tp for tp, part in answers.items() if code_of(part.error_code).retriable}
+        found |= {tp: _found(tp, part).offset for tp, part in answers.items() if tp not in missing}
         if not missing or time.monotonic() >= deadline:
             break
         await asyncio.sleep(ASK_AGAIN_SECONDS)
@@ -316,17 +314,17 @@ async def known_offsets(
 
 
 async def _ask_leaders(
-    cluster: Cluster, places: Iterable[PartitionKey], when: int, isolation: int
+    cluster: Cluster, tps: Iterable[PartitionKey], when: int, isolation: int
 ) -> dict[PartitionKey, ListOffsetsPartitionResponse]:
     """Return the ListOffsets results of the partitions whose leader is cached and responds."""
     by_leader: dict[int, dict[PartitionKey, int]] = defaultdict(dict)
-    for place in places:
-        if (node := cluster.known_leader(place)) is not None:
-            by_leader[node][place] = when
+    for tp in tps:
+        if (node := cluster.known_leader(tp)) is not None:
+            by_leader[node][tp] = when
     answers = await cluster.ask_each(
         by_leader, lambda node: _list_offsets(cluster, node, by_leader[node], isolation)
     )
-    return {place: part for answer in answers.values() for place, part in _parts_of(answer).items()}
+    return {tp: part for answer in answers.values() for tp, part in _parts_of(answer).items()}
 
 
 async def _offsets_within_quota(
@@ -342,7 +340,7 @@ async def _offsets_within_quota(
     while True:
         answer = await _list_offsets(cluster, node, wanted, isolation)
         parts |= _parts_of(answer)
-        late = {place for place, part in parts.items() if part.error_code == ErrorCode.REQUEST_TIMED_OUT}
+        late = {tp for tp, part in parts.items() if part.error_code == ErrorCode.REQUEST_TIMED_OUT}
         if not late or not answer.throttle_time_ms:
             return parts
         if not has_warned:
@@ -350,7 +348,7 @@ async def _offsets_within_quota(
 
             get_logger("client").warning("search by time waits for your consumer_byte_rate", broker=node)
             has_warned = True
-        wanted = {place: when for place, when in wanted.items() if place in late}
+        wanted = {tp: when for tp, when in wanted.items() if tp in late}
         await asyncio.sleep(answer.throttle_time_ms / 1000)
 
 
@@ -373,7 +371,7 @@ def _parts_of(answer: ListOffsetsResponse) -> dict[PartitionKey, ListOffsetsPart
     return {(topic.name, part.partition_index): part for topic in answer.topics for part in topic.partitions}
 
 
-def _found(place: PartitionKey, part: ListOffsetsPartitionResponse) -> OffsetAtTime:
+def _found(tp: PartitionKey, part: ListOffsetsPartitionResponse) -> OffsetAtTime:
     if part.error_code:
-        raise error_about(f"offsets of {place[0]}-{place[1]}", part.error_code)
+        raise error_about(f"offsets of {tp[0]}-{tp[1]}", part.error_code)
     return OffsetAtTime(part.offset, part.timestamp)

@@ -45,7 +45,7 @@ class Chunk(NamedTuple):
     `start` is the fetch offset, so the caller skips earlier records in the first batch.
     """
 
-    place: PartitionKey
+    tp: PartitionKey
     start: int
     batches: list[RecordBatch]
     high_watermark: int
@@ -55,7 +55,7 @@ class Chunk(NamedTuple):
 class Gap(NamedTuple):
     """A range of deleted records: the consumer `wanted` an offset below the log start offset that it `found`."""
 
-    place: PartitionKey
+    tp: PartitionKey
     wanted: int
     found: int
 
@@ -108,7 +108,7 @@ class Consumer:
                 if isinstance(item, Exception):
                     raise item
                 if isinstance(item, Chunk):
-                    self.positions[item.place] = item.batches[-1].next_offset
+                    self.positions[item.tp] = item.batches[-1].next_offset
                 yield item
                 if answer is not None:
                     answer.chunks -= 1
@@ -125,8 +125,8 @@ class Consumer:
             while True:
                 by_leader = await self._cluster.retry(self._partitions_by_leader)
                 tasks = [
-                    asyncio.create_task(self._fetch_from(node, places), name=f"fetching from {node}")
-                    for node, places in by_leader.items()
+                    asyncio.create_task(self._fetch_from(node, tps), name=f"fetching from {node}")
+                    for node, tps in by_leader.items()
                 ]
                 done = await until_one_ends(tasks)
                 pause = min(max(2 * pause, 0.05), PAUSE_SECONDS_MAX)
@@ -150,17 +150,17 @@ class Consumer:
         )  # check that each is reachable
         return found
 
-    async def _fetch_from(self, node: int, places: list[PartitionKey]) -> None:
+    async def _fetch_from(self, node: int, tps: list[PartitionKey]) -> None:
         room = asyncio.Semaphore(ANSWERS_MAX)
         connection = await self._cluster.broker(node, patient=True)
         turn = 0
         while True:
             await room.acquire()
             turn += 1
-            at = turn % len(places)
+            at = turn % len(tps)
             # Rotate the partitions, because the broker fills a response in request order and could starve the last
             # partitions.
-            positions = {place: FetchPosition(self._asked[place]) for place in places[at:] + places[:at]}
+            positions = {tp: FetchPosition(self._asked[tp]) for tp in tps[at:] + tps[:at]}
             request = fetch_request(
                 positions,
                 ANSWER_BYTES,
@@ -175,12 +175,12 @@ class Consumer:
             is_empty = not any(part.records for part in parts)
             stalled = [part for part in parts if self._is_overdue(part) and (is_empty or part.error_code)]
             await in_portions(lambda part: self._report_stall(connection, part), stalled)
-            gaps = {part.place: EARLIEST for part in parts if part.outcome is Outcome.OUT_OF_RANGE}
+            gaps = {part.tp: EARLIEST for part in parts if part.outcome is Outcome.OUT_OF_RANGE}
             starts = await offsets_at(self._cluster, gaps) if gaps else {}
             # Handle storage errors last, so that a lost tiered object does not block the other partitions' records.
             for part in sorted(parts, key=lambda each: each.error_code == ErrorCode.KAFKA_STORAGE_ERROR):
                 if part.outcome is Outcome.OUT_OF_RANGE:
-                    self._skip_gap(part.place, starts[part.place].offset)
+                    self._skip_gap(part.tp, starts[part.tp].offset)
                 elif part.outcome is Outcome.RECORDS:
                     self._queue_batches(part, taken)
                 elif part.outcome is Outcome.ERROR:
@@ -192,73 +192,73 @@ class Consumer:
     def _is_overdue(self, part: FetchResult) -> bool:
         if part.outcome is Outcome.EMPTY or part.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
             now = time.monotonic()
-            return now - self._empty_since.setdefault(part.place, now) >= STALL_SECONDS
+            return now - self._empty_since.setdefault(part.tp, now) >= STALL_SECONDS
         if part.outcome is not Outcome.THROTTLED:
-            self._empty_since.pop(part.place, None)
+            self._empty_since.pop(part.tp, None)
         return False
 
     async def _report_stall(self, leader: Connection, part: FetchResult) -> None:
-        place = part.place
-        self._empty_since[place], offset = inf, self._asked[place]
-        if self._on_stall is not None and not part.error_code and await self._is_held(place, offset):
+        tp = part.tp
+        self._empty_since[tp], offset = inf, self._asked[tp]
+        if self._on_stall is not None and not part.error_code and await self._is_held(tp, offset):
             listing = self._cluster.commands.line("transaction list")
             self._on_stall(
-                f"waiting for offset {offset} of {name_of(place)}: an open transaction holds it back. Run `{listing}`"
+                f"waiting for offset {offset} of {name_of(tp)}: an open transaction holds it back. Run `{listing}`"
             )
-        elif self._on_stall is not None and await may_be_remote(leader, place, offset):
+        elif self._on_stall is not None and await may_be_remote(leader, tp, offset):
             why = (
                 "its object in the bucket is missing or damaged. Run `kbroker backup verify URL`"
                 if part.error_code
                 else "the bucket is slow or does not respond. See the leader's log"
             )
-            self._on_stall(f"waiting for offset {offset} of {name_of(place)}: {why}")
+            self._on_stall(f"waiting for offset {offset} of {name_of(tp)}: {why}")
         elif part.error_code and self._on_unreadable is not None:
-            self._on_unreadable(place, offset, None)
+            self._on_unreadable(tp, offset, None)
 
     async def _report_damage(self, leader: Connection, parts: Iterable[FetchResult]) -> None:
         for part in parts:
             if part.error_code == ErrorCode.KAFKA_STORAGE_ERROR and self._on_unreadable is not None:
-                offset = self._asked[part.place]
-                if (damage := await damage_at(leader, part.place, offset)) is not None:
-                    self._on_unreadable(part.place, offset, damage)
+                offset = self._asked[part.tp]
+                if (damage := await damage_at(leader, part.tp, offset)) is not None:
+                    self._on_unreadable(part.tp, offset, damage)
 
-    async def _is_held(self, place: PartitionKey, offset: int) -> bool:
+    async def _is_held(self, tp: PartitionKey, offset: int) -> bool:
         if self._isolation != READ_COMMITTED:
             return False
-        stable = await offsets_at(self._cluster, {place: LATEST}, isolation=READ_COMMITTED)
-        return stable[place].offset <= offset
+        stable = await offsets_at(self._cluster, {tp: LATEST}, isolation=READ_COMMITTED)
+        return stable[tp].offset <= offset
 
-    def _skip_gap(self, place: PartitionKey, first: int) -> None:
+    def _skip_gap(self, tp: PartitionKey, first: int) -> None:
         """After OFFSET_OUT_OF_RANGE, skip to the log start offset `first`.
 
         Raises ClientError if the offset is beyond the log's end.
         """
-        wanted = self._asked[place]
+        wanted = self._asked[tp]
         if wanted >= first:
-            raise ClientError(f"{name_of(place)} has not reached offset {wanted} yet")
-        self._asked[place] = self.positions[place] = first
-        self._ready.put_nowait((Gap(place, wanted, first), None))
+            raise ClientError(f"{name_of(tp)} has not reached offset {wanted} yet")
+        self._asked[tp] = self.positions[tp] = first
+        self._ready.put_nowait((Gap(tp, wanted, first), None))
 
     def _queue_batches(self, part: FetchResult, answer: _Answer) -> None:
         """Queue the fetched batches of one partition for `read`, or raise the partition's error."""
-        place, start = part.place, self._asked[part.place]
+        tp, start = part.tp, self._asked[part.tp]
         batches, aborted = part.split()
         batches = [batch for batch in batches if batch.next_offset > start]
         if not batches:
             return
-        self._asked[place] = batches[-1].next_offset
+        self._asked[tp] = batches[-1].next_offset
         answer.chunks += 1
-        self._ready.put_nowait((Chunk(place, start, batches, part.high_watermark, aborted), answer))
+        self._ready.put_nowait((Chunk(tp, start, batches, part.high_watermark, aborted), answer))
 
 
-def unreadable_text(place: PartitionKey, offset: int) -> str:
+def unreadable_text(tp: PartitionKey, offset: int) -> str:
     """Return the message for a Fetch of a local offset that fails with KAFKA_STORAGE_ERROR, but must not be skipped."""
     return (
-        f"{name_of(place)} cannot be read at offset {offset}, because the leader has a storage error that may be "
+        f"{name_of(tp)} cannot be read at offset {offset}, because the leader has a storage error that may be "
         "temporary. Try again, or run `kbroker cluster status`. See docs/bad-disk.md"
     )
 
 
-def name_of(place: PartitionKey) -> str:
+def name_of(tp: PartitionKey) -> str:
     """Return a partition's name in Kafka's form, such as "orders-0"."""
-    return f"{place[0]}-{place[1]}"
+    return f"{tp[0]}-{tp[1]}"

@@ -22,11 +22,11 @@ class Withheld(Damaged):
         self.is_tiered = is_tiered  # if so, the bucket may have an intact copy
 
 
-async def damage_at(leader: Connection, place: PartitionKey, offset: int) -> Withheld | None:
+async def damage_at(leader: Connection, tp: PartitionKey, offset: int) -> Withheld | None:
     """Return the damage from `offset` to the next readable offset, or None if the Fetch should be retried."""
     if not leader.offers(DescribeDamageRequest):
         return None
-    found = await leader.ask(DescribeDamageRequest(topic=place[0], partition=place[1], offset=offset))
+    found = await leader.ask(DescribeDamageRequest(topic=tp[0], partition=tp[1], offset=offset))
     if found.next_offset <= offset:
         return None
     return Withheld(range(offset, found.next_offset), is_tiered=found.is_tiered)

@@ -48,7 +48,7 @@ class FetchPosition(NamedTuple):
 class FetchResult(NamedTuple):
     """One partition's part of a Fetch response."""
 
-    place: PartitionKey
+    tp: PartitionKey
     outcome: Outcome
     throttle_ms: int  # the throttle time of the entire response
     error_code: int = 0
@@ -63,7 +63,7 @@ class FetchResult(NamedTuple):
         Raises KafkaError for the partition's error code, or ClientError for corrupt data. The message begins with
         `subject`, which defaults to the partition's name.
         """
-        subject = subject or f"{self.place[0]}-{self.place[1]}"
+        subject = subject or f"{self.tp[0]}-{self.tp[1]}"
         if self.error_code:
             raise error_about(f"{subject} cannot be read", self.error_code)
         try:
@@ -116,16 +116,14 @@ def results_of(request: fetch.FetchRequest, response: fetch.FetchResponse) -> di
     results = {}
     for topic in request.topics:
         for asked in topic.partitions:
-            place = topic.topic, asked.partition
-            results[place] = _result(place, asked.fetch_offset, parts.get(place), response.throttle_time_ms)
+            tp = topic.topic, asked.partition
+            results[tp] = _result(tp, asked.fetch_offset, parts.get(tp), response.throttle_time_ms)
     return results
 
 
-def _result(
-    place: PartitionKey, offset: int, part: fetch.PartitionData | None, throttle_ms: int
-) -> FetchResult:
+def _result(tp: PartitionKey, offset: int, part: fetch.PartitionData | None, throttle_ms: int) -> FetchResult:
     if part is None:
-        return FetchResult(place, Outcome.THROTTLED, throttle_ms)
+        return FetchResult(tp, Outcome.THROTTLED, throttle_ms)
     code, start, end = part.error_code, part.log_start_offset, part.high_watermark
     if code:
         outcome = Outcome.OUT_OF_RANGE if code == ErrorCode.OFFSET_OUT_OF_RANGE else Outcome.ERROR
@@ -134,4 +132,4 @@ def _result(
     else:
         outcome = Outcome.EMPTY if offset < end else Outcome.AT_END
     records, aborted = cast("memoryview", part.records or b""), part.aborted_transactions or ()
-    return FetchResult(place, outcome, throttle_ms, code, start, end, records, aborted)
+    return FetchResult(tp, outcome, throttle_ms, code, start, end, records, aborted)

@@ -54,7 +54,7 @@ class RepeatedFetch:
 
 async def read_partition(
     cluster: Cluster,
-    place: PartitionKey,
+    tp: PartitionKey,
     offset: int,
     max_bytes: int,
     *,
@@ -68,22 +68,20 @@ async def read_partition(
     """
     deadline, wait_ms = time.monotonic() + remote_seconds_max, 0
     while True:
-        leader = await cluster.leader(*place)
-        request = fetch_request(
-            {place: FetchPosition(offset)}, max_bytes, wait_ms=wait_ms, isolation=isolation
-        )
-        result = (await fetch(leader, request))[place]
+        leader = await cluster.leader(*tp)
+        request = fetch_request({tp: FetchPosition(offset)}, max_bytes, wait_ms=wait_ms, isolation=isolation)
+        result = (await fetch(leader, request))[tp]
         is_empty = result.outcome is Outcome.EMPTY
         if result.outcome is Outcome.THROTTLED or (is_empty and result.throttle_ms):
             await asyncio.sleep(max(result.throttle_ms / 1000, PAUSE_SECONDS))
             deadline = time.monotonic() + remote_seconds_max
-        elif not (is_empty and await may_be_remote(leader, place, offset)):
+        elif not (is_empty and await may_be_remote(leader, tp, offset)):
             return result
         elif time.monotonic() < deadline:
             wait_ms = WAIT_MS
         else:
             raise NotArrived(
-                f"offset {offset} of {place[0]}-{place[1]} is tiered, and has not arrived from the bucket "
+                f"offset {offset} of {tp[0]}-{tp[1]} is tiered, and has not arrived from the bucket "
                 f"within {remote_seconds_max:g} s. Try again, or see the leader's log"
             )
 

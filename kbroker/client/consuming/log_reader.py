@@ -104,7 +104,7 @@ class LogReader:
         starts = await known_offsets(cluster, [(topic, each) for each in partitions], EARLIEST)
         stables = await known_offsets(cluster, starts, LATEST, isolation=READ_COMMITTED)
         ends = await known_offsets(cluster, stables, LATEST)
-        bounds = {place[1]: Bounds(starts[place], stables[place], ends[place]) for place in sorted(ends)}
+        bounds = {tp[1]: Bounds(starts[tp], stables[tp], ends[tp]) for tp in sorted(ends)}
         return cls(cluster, topic, bounds, fetch_bytes=fetch_bytes, bulk_bytes=bulk_bytes)
 
     async def forwards(self, partition: int, offsets: range) -> AsyncGenerator[Stretch, None]:
@@ -179,12 +179,12 @@ class LogReader:
         is_stable = offsets.start < stable
         stop = min(offsets.stop, stable) if is_stable else offsets.stop
         isolation = READ_COMMITTED if is_stable else READ_UNCOMMITTED
-        place = (self.topic, partition)
-        part = await self._cluster.retry(lambda: self._read(place, offsets.start, isolation))
+        tp = (self.topic, partition)
+        part = await self._cluster.retry(lambda: self._read(tp, offsets.start, isolation))
         if isinstance(part, Withheld):
             return Stretch(range(offsets.start, min(part.offsets.stop, offsets.stop)), [], part)
         if part.outcome is Outcome.OUT_OF_RANGE:  # retention has deleted these records
-            start = (await known_offsets(self._cluster, [place], EARLIEST)).get(place, stop)
+            start = (await known_offsets(self._cluster, [tp], EARLIEST)).get(tp, stop)
             return Stretch(range(offsets.start, min(start, stop) if start > offsets.start else stop), [])
         # Raise the start bound to the log start offset, because a batch may begin with deleted records.
         if part.start > self.bounds[partition].start:
@@ -196,23 +196,23 @@ class LogReader:
             [(each, _kind(each, aborted, is_stable)) for each in batches if each.base_offset < stop],
         )
 
-    async def _read(self, place: PartitionKey, offset: int, isolation: int) -> FetchResult | Withheld:
+    async def _read(self, tp: PartitionKey, offset: int, isolation: int) -> FetchResult | Withheld:
         part = await read_partition(
             self._cluster,
-            place,
+            tp,
             offset,
-            self._bulk_bytes if place[1] in self._bulk_spans else self._fetch_bytes,
+            self._bulk_bytes if tp[1] in self._bulk_spans else self._fetch_bytes,
             isolation=isolation,
             remote_seconds_max=REMOTE_SECONDS_MAX,
         )
         if part.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-            leader = await self._cluster.leader(*place)
-            if (damage := await damage_at(leader, place, offset)) is not None:
+            leader = await self._cluster.leader(*tp)
+            if (damage := await damage_at(leader, tp, offset)) is not None:
                 return damage
-            if not await may_be_remote(leader, place, offset):
-                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, unreadable_text(place, offset))
+            if not await may_be_remote(leader, tp, offset):
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, unreadable_text(tp, offset))
         if part.outcome is Outcome.ERROR:
-            raise naming_denial(error_about(f"{name_of(place)} cannot be read", part.error_code), place[0])
+            raise naming_denial(error_about(f"{name_of(tp)} cannot be read", part.error_code), tp[0])
         return part
 
 

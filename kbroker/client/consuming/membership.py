@@ -98,8 +98,8 @@ class Member:
             protocol_type=PROTOCOL_TYPE,
             protocol_name=RANGE,
             assignments=[
-                SyncGroupRequestAssignment(member_id=member, assignment=assignment(places))
-                for member, places in assignments.items()
+                SyncGroupRequestAssignment(member_id=member, assignment=assignment(tps))
+                for member, tps in assignments.items()
             ],
         )
         answer = await connection.ask(sync, within=within)
@@ -181,10 +181,10 @@ def subscription(topics: list[str]) -> bytes:
     return formats.write(formats.ConsumerProtocolSubscription(topics=topics, user_data=None), 0)
 
 
-def assignment(places: list[PartitionKey]) -> bytes:
+def assignment(tps: list[PartitionKey]) -> bytes:
     """Encode the partitions that a member is assigned, in version 0 of the consumer protocol."""
     topics: dict[str, list[int]] = defaultdict(list)
-    for topic, partition in places:
+    for topic, partition in tps:
         topics[topic].append(partition)
     listed = [formats.TopicPartition(topic=topic, partitions=some) for topic, some in topics.items()]
     return formats.write(formats.ConsumerProtocolAssignment(assigned_partitions=listed, user_data=None), 0)

@@ -9,11 +9,11 @@ from kbroker.model import PartitionKey
 from kbroker.protocol.record import BinaryName, Record, name_bytes
 
 
-def document(place: PartitionKey, record: Record) -> dict[str, Any]:
+def document(tp: PartitionKey, record: Record) -> dict[str, Any]:
     """Return a record as a JSON-serializable dict."""
     found: dict[str, Any] = {
-        "topic": place[0],
-        "partition": place[1],
+        "topic": tp[0],
+        "partition": tp[1],
         "offset": record.offset,
         "timestamp": record.timestamp,
     }

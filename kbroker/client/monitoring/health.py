@@ -292,8 +292,8 @@ class Health:
         return run_now(work)
 
     def _partition(self, topic: str, part: MetadataResponsePartition) -> PartitionHealth:
-        place, leader = (topic, part.partition_index), part.leader_id
-        move, refusal = self._survey.moves.get(place), self._survey.refusals.get(place)
+        tp, leader = (topic, part.partition_index), part.leader_id
+        move, refusal = self._survey.moves.get(tp), self._survey.refusals.get(tp)
         kept = [each for each in part.replica_nodes if move is None or each not in move.adding_replicas]
         in_sync = [each for each in part.isr_nodes if each in self._up]
         least = self._survey.min_in_sync.get(topic, MinInSync())
@@ -321,7 +321,7 @@ class Health:
                 (Condition.UNDER_REPLICATED, missing) if missing else (Condition.HEALTHY, None)
             )
         return PartitionHealth(
-            *place, condition, None if leader < 0 else leader, part.replica_nodes, in_sync, needed, reason
+            *tp, condition, None if leader < 0 else leader, part.replica_nodes, in_sync, needed, reason
         )
 
     def _absences(self, brokers: list[int]) -> str:
@@ -407,16 +407,16 @@ class Health:
 def moves_under_way(found: Survey) -> list[dict[str, Any]]:
     """Return each ongoing reassignment, with the bytes that its new replicas still have to copy."""
     moves = []
-    for place, move in sorted(found.moves.items()):
-        sizes = {node: disk.sizes.get(place, 0) for node, disk in found.disks.items()}
+    for tp, move in sorted(found.moves.items()):
+        sizes = {node: disk.sizes.get(tp, 0) for node, disk in found.disks.items()}
         size = max(sizes.values(), default=None)
         left = (
             None if size is None else sum(max(size - sizes.get(each, 0), 0) for each in move.adding_replicas)
         )
         moves.append(
             {
-                "topic": place[0],
-                "partition": place[1],
+                "topic": tp[0],
+                "partition": tp[1],
                 "adding": move.adding_replicas,
                 "removing": move.removing_replicas,
                 "bytes_left": left,

@@ -57,7 +57,7 @@ class OpenTransaction(NamedTuple):
     status: Status = Status.UNKNOWN
 
     @property
-    def place(self) -> PartitionKey:
+    def tp(self) -> PartitionKey:
         """The topic and partition."""
         return self.topic, self.partition
 
@@ -70,7 +70,7 @@ class Hold(NamedTuple):
 
 
 async def producers_of(
-    cluster: Cluster, places: Sequence[PartitionKey], *, broker: int | None = None
+    cluster: Cluster, tps: Sequence[PartitionKey], *, broker: int | None = None
 ) -> dict[PartitionKey, list[ProducerState]]:
     """Return the producers that each partition knows, at its leader or at the replica on `broker`."""
 
@@ -90,24 +90,24 @@ async def producers_of(
 
     async def ask_all() -> dict[PartitionKey, list[ProducerState]]:
         by_broker: dict[int, dict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
-        for node, some in (await cluster.by_leader(places) if broker is None else {broker: places}).items():
+        for node, some in (await cluster.by_leader(tps) if broker is None else {broker: tps}).items():
             for topic, partition in some:
                 by_broker[node][topic].append(partition)
         answers = await all_of(ask(node, topics) for node, topics in by_broker.items())
-        return {place: producers for answer in answers for place, producers in answer.items()}
+        return {tp: producers for answer in answers for tp, producers in answer.items()}
 
     return await cluster.retry(ask_all)
 
 
 async def open_transactions(
-    cluster: Cluster, places: Sequence[PartitionKey], *, broker: int | None = None
+    cluster: Cluster, tps: Sequence[PartitionKey], *, broker: int | None = None
 ) -> list[OpenTransaction]:
     """Return the transactions that are open in these partitions, sorted, each with its id and status.
 
     A transaction that ends during the lookup is also unknown to its coordinator. So a transaction is reported as
     hanging only if it is still open in a second check.
     """
-    found = await _open_in(cluster, places, broker)
+    found = await _open_in(cluster, tps, broker)
     if not found:
         return []
     listed = await list_transactions(cluster, producer_ids={each.producer_id for each in found})
@@ -119,18 +119,18 @@ async def open_transactions(
         transaction = known.get(each.producer_id)
         if transaction is None:
             return each._replace(status=Status.HANGING if complete else Status.UNKNOWN)
-        status = Status.LIVE if each.place in transaction.partitions else Status.HANGING
+        status = Status.LIVE if each.tp in transaction.partitions else Status.HANGING
         return each._replace(transactional_id=transaction.transactional_id, status=status)
 
     found = [judged(each) for each in found]
-    doubtful = sorted({each.place for each in found if each.status != Status.LIVE})
-    still = {(each.place, each.start_offset) for each in await _open_in(cluster, doubtful, broker)}
-    return [each for each in found if each.status == Status.LIVE or (each.place, each.start_offset) in still]
+    doubtful = sorted({each.tp for each in found if each.status != Status.LIVE})
+    still = {(each.tp, each.start_offset) for each in await _open_in(cluster, doubtful, broker)}
+    return [each for each in found if each.status == Status.LIVE or (each.tp, each.start_offset) in still]
 
 
-async def open_at(cluster: Cluster, place: PartitionKey, start_offset: int) -> OpenTransaction:
+async def open_at(cluster: Cluster, tp: PartitionKey, start_offset: int) -> OpenTransaction:
     """Return the open transaction that begins at `start_offset`. Raises ClientError if there is none."""
-    found = await open_transactions(cluster, [place])
+    found = await open_transactions(cluster, [tp])
     for each in found:
         if each.start_offset == start_offset:
             return each
@@ -139,13 +139,11 @@ async def open_at(cluster: Cluster, place: PartitionKey, start_offset: int) -> O
         if found
         else "none is open"
     )
-    raise ClientError(
-        f"no open transaction begins at offset {start_offset} of {place[0]}-{place[1]}: {others}"
-    )
+    raise ClientError(f"no open transaction begins at offset {start_offset} of {tp[0]}-{tp[1]}: {others}")
 
 
 async def write_abort_marker(
-    cluster: Cluster, place: PartitionKey, *, producer_id: int, producer_epoch: int, coordinator_epoch: int
+    cluster: Cluster, tp: PartitionKey, *, producer_id: int, producer_epoch: int, coordinator_epoch: int
 ) -> None:
     """Abort a transaction in one partition without its coordinator.
 
@@ -155,14 +153,14 @@ async def write_abort_marker(
         producer_id=producer_id,
         producer_epoch=producer_epoch,
         transaction_result=False,
-        topics=[WritableTxnMarkerTopic(name=place[0], partition_indexes=[place[1]])],
+        topics=[WritableTxnMarkerTopic(name=tp[0], partition_indexes=[tp[1]])],
         coordinator_epoch=max(coordinator_epoch, 0),
     )
 
     async def write() -> None:
-        answer = await (await cluster.leader(*place)).ask(WriteTxnMarkersRequest(markers=[marker]))
+        answer = await (await cluster.leader(*tp)).ask(WriteTxnMarkersRequest(markers=[marker]))
         if code := answer.markers[0].topics[0].partitions[0].error_code:
-            raise error_about(f"{place[0]}-{place[1]} rejected the abort marker", code)
+            raise error_about(f"{tp[0]}-{tp[1]} rejected the abort marker", code)
 
     await cluster.retry(write)
 
@@ -175,33 +173,31 @@ async def holds(
     Identifying the blocking transaction needs READ, so it is not attempted in `unreadable` topics.
     """
     stable = await known_offsets(cluster, ends, LATEST, isolation=READ_COMMITTED)
-    held = {place: offset for place, offset in stable.items() if offset < ends[place]}
-    unnamed = {place: Hold(offset, None) for place, offset in held.items() if place[0] in unreadable}
+    held = {tp: offset for tp, offset in stable.items() if offset < ends[tp]}
+    unnamed = {tp: Hold(offset, None) for tp, offset in held.items() if tp[0] in unreadable}
     try:
         async with asyncio.timeout(NAMING_SECONDS_MAX):
             found = await open_transactions(cluster, sorted(held.keys() - unnamed.keys()))
     # The lookup needs additional permissions and brokers, and Kafka 3.0 or later.
     except (KafkaError, ClientError, TimeoutError):
-        return {place: Hold(offset, None) for place, offset in held.items()}
-    oldest = {each.place: each for each in reversed(found) if each.start_offset < ends[each.place]}
-    return unnamed | {
-        place: Hold(max(held[place], each.start_offset), each) for place, each in oldest.items()
-    }
+        return {tp: Hold(offset, None) for tp, offset in held.items()}
+    oldest = {each.tp: each for each in reversed(found) if each.start_offset < ends[each.tp]}
+    return unnamed | {tp: Hold(max(held[tp], each.start_offset), each) for tp, each in oldest.items()}
 
 
 async def _open_in(
-    cluster: Cluster, places: Sequence[PartitionKey], broker: int | None
+    cluster: Cluster, tps: Sequence[PartitionKey], broker: int | None
 ) -> list[OpenTransaction]:
     return sorted(
         OpenTransaction(
-            *place,
+            *tp,
             each.current_txn_start_offset,
             each.producer_id,
             each.producer_epoch,
             each.coordinator_epoch,
             each.last_timestamp,
         )
-        for place, producers in (await producers_of(cluster, places, broker=broker)).items()
+        for tp, producers in (await producers_of(cluster, tps, broker=broker)).items()
         for each in producers
         if each.current_txn_start_offset >= 0
     )

@@ -61,9 +61,9 @@ async def take_samples(
     def sample_of(topic: MetadataResponseTopic) -> Sample:
         logs, disk_bytes = {}, 0
         for part in topic.partitions:
-            place = topic.name or "", part.partition_index
-            sizes = {node: disk.sizes[place] for node, disk in disks.items() if place in disk.sizes}
-            logs[part.partition_index] = LeaderLog(part.leader_id, ends.get(place), sizes.get(part.leader_id))
+            tp = topic.name or "", part.partition_index
+            sizes = {node: disk.sizes[tp] for node, disk in disks.items() if tp in disk.sizes}
+            logs[part.partition_index] = LeaderLog(part.leader_id, ends.get(tp), sizes.get(part.leader_id))
             disk_bytes += sum(sizes.values())
         return Sample(now, bytes(topic.topic_id), logs, disk_bytes if disks else None)
 

@@ -101,8 +101,8 @@ def stalls(survey: Survey) -> list[Stall]:
         "no controller is creating restore points" if controller is None else controller.problem or _BACKLOG
     )
     found = [
-        Stall(*place, each.unsealed_bytes, each.unsealed_ms // 1000, each.reason or general)
-        for place, each in sorted(survey.tiers.items())
+        Stall(*tp, each.unsealed_bytes, each.unsealed_ms // 1000, each.reason or general)
+        for tp, each in sorted(survey.tiers.items())
         if each.is_stalled
     ]
     return sorted(found, key=lambda each: -each.unsealed_seconds)
@@ -111,8 +111,8 @@ def stalls(survey: Survey) -> list[Stall]:
 def holds(survey: Survey) -> list[HeldPartition]:
     """Return the partitions that may not delete their local copies of tiered records."""
     return [
-        HeldPartition(*place, each.holder_id, each.hold)
-        for place, each in sorted(survey.tiers.items())
+        HeldPartition(*tp, each.holder_id, each.hold)
+        for tp, each in sorted(survey.tiers.items())
         if each.hold
     ]
 

@@ -152,7 +152,7 @@ async def record_deletion_warnings(cluster: Cluster, name: str, cuts: Mapping[in
         return []
 
     def is_unread(row: Progress) -> bool:
-        cut = cuts.get(row.place[1]) if row.topic == name else None
+        cut = cuts.get(row.tp[1]) if row.topic == name else None
         return bool(cut and (row.committed or 0) < cut.stop)
 
     readers = await _readers(cluster)
@@ -165,7 +165,7 @@ async def plan_group_deletion(cluster: Cluster, group: str) -> GroupDeletion:
     """Return what is lost with a group. Raises KafkaError if the group does not exist or has members."""
     if obstacle := obstacle_of_members(await describe_group(cluster, group)):
         raise KafkaError(ErrorCode.NON_EMPTY_GROUP, obstacle)
-    offsets = {place: each.offset for place, each in (await committed(cluster, group)).items()}
+    offsets = {tp: each.offset for tp, each in (await committed(cluster, group)).items()}
     return GroupDeletion(offsets, list(_offset_warnings(group, offsets)))
 
 
@@ -189,15 +189,15 @@ async def _is_deletion_enabled(cluster: Cluster) -> bool:
 
 async def _record_counts(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, int]:
     """Return the number of offsets in each topic whose partitions all have a leader."""
-    places = {
+    tps = {
         topic.name or "": [(topic.name or "", part.partition_index) for part in topic.partitions]
         for topic in topics
         if all(part.leader_id >= 0 for part in topic.partitions)
     }
-    ranges = await topics_and_configs.known_ranges(cluster, [at for some in places.values() for at in some])
+    ranges = await topics_and_configs.known_ranges(cluster, [at for some in tps.values() for at in some])
     return {
         name: sum(len(ranges[at]) for at in some)
-        for name, some in places.items()
+        for name, some in tps.items()
         if all(at in ranges for at in some)
     }
 

@@ -87,7 +87,7 @@ class _Cut(NamedTuple):
     """The partitions of a topic whose retention or compaction limits a change would lower."""
 
     topic: str
-    places: list[PartitionKey]
+    tps: list[PartitionKey]
     changes: str  # the old and new values, in words
     limits: _Limits  # the new limits, with infinity for each limit that is not lowered
     is_tiered: bool
@@ -165,8 +165,8 @@ async def _cuts_by_topics(cluster: Cluster, changes: Mapping[str, Values]) -> li
         unset = [each for each in configs if given.get(each.name, "") is None and _is_own(each)]
         inherited = [_defaults(layers) for layers in brokers.values()] or [_inherited(unset)]
         afters = [before | own | {each.name: policy[each.name] for each in unset} for policy in inherited]
-        places = [(topic.name or "", part.partition_index) for part in topic.partitions]
-        cuts += [cut for after in afters if (cut := _cut(places, before, after))][:1]
+        tps = [(topic.name or "", part.partition_index) for part in topic.partitions]
+        cuts += [cut for after in afters if (cut := _cut(tps, before, after))][:1]
     return cuts
 
 
@@ -184,7 +184,7 @@ async def _untiering_loss(cluster: Cluster, name: str) -> str | None:
         return None
     tiers = await tiers_of(cluster, [name], cluster.brokers)
     starts = await topics_and_configs.known_offsets(cluster, tiers, topics_and_configs.EARLIEST)
-    deleted = sum(max(tiers[place].local_start - start, 0) for place, start in starts.items())
+    deleted = sum(max(tiers[tp].local_start - start, 0) for tp, start in starts.items())
     is_counted = len(starts) == len((await cluster.topic(name)).partitions)
     if is_counted and not deleted:
         return None
@@ -353,16 +353,16 @@ def _parsed(configs: Iterable[DescribeConfigsResourceResult]) -> _Policy:
 # Stage 2: find the limits that the change lowers.
 
 
-def _cut(places: list[PartitionKey], before: _Policy, after: _Policy) -> _Cut | None:
+def _cut(tps: list[PartitionKey], before: _Policy, after: _Policy) -> _Cut | None:
     limits = _fallen(before, after)
-    if limits is None or not places:
+    if limits is None or not tps:
         return None
     changes = _changes_in_words(before, after)
     # A limit can take effect although its value is unchanged, for example when cleanup.policy gains `delete`.
     for key, limit in (("retention.ms", limits.age_ms), ("retention.bytes", limits.size_bytes)):
         if limit < inf and before[key] == after[key]:
             changes += f", so {key} of {_value_in_words(key, after[key])} applies"
-    return _Cut(places[0][0], places, changes, limits, is_tiered=before.get(REMOTE_STORAGE_ENABLE, False))
+    return _Cut(tps[0][0], tps, changes, limits, is_tiered=before.get(REMOTE_STORAGE_ENABLE, False))
 
 
 def _fallen(before: _Policy, after: _Policy) -> _Limits | None:
@@ -400,7 +400,7 @@ def _limit(value: int) -> float:
 
 async def _count(cluster: Cluster, cuts: Sequence[_Cut], *, search_tiered: bool) -> list[_Count]:
     starts = await topics_and_configs.known_offsets(
-        cluster, [place for cut in cuts for place in cut.places], topics_and_configs.EARLIEST
+        cluster, [tp for cut in cuts for tp in cut.tps], topics_and_configs.EARLIEST
     )
     ends = await topics_and_configs.known_offsets(cluster, starts, topics_and_configs.LATEST)
     skipped = set() if search_tiered else _tiered_searches(cuts, starts, ends)
@@ -411,16 +411,14 @@ async def _count(cluster: Cluster, cuts: Sequence[_Cut], *, search_tiered: bool)
     by_size = await _beyond_size(cluster, cuts, starts, ends)
     counts = []
     for cut in cuts:
-        known = [
-            place for place in cut.places if place in by_age and place in by_compaction and place in by_size
-        ]
+        known = [tp for tp in cut.tps if tp in by_age and tp in by_compaction and tp in by_size]
         counts.append(
             _Count(
-                total=sum(ends[place] - starts[place] for place in known),
-                deleted=sum(max(by_age[place], by_size[place]) for place in known),
-                compacted=sum(by_compaction[place] for place in known),
-                unsearched=sum(ends[place] - starts[place] for place in known if place in skipped),
-                unknown_partitions=len(cut.places) - len(known),
+                total=sum(ends[tp] - starts[tp] for tp in known),
+                deleted=sum(max(by_age[tp], by_size[tp]) for tp in known),
+                compacted=sum(by_compaction[tp] for tp in known),
+                unsearched=sum(ends[tp] - starts[tp] for tp in known if tp in skipped),
+                unknown_partitions=len(cut.tps) - len(known),
             )
         )
     return counts
@@ -431,11 +429,11 @@ def _tiered_searches(
 ) -> set[PartitionKey]:
     """Return the tiered partitions that have records, and whose count needs a search by time."""
     return {
-        place
+        tp
         for cut in cuts
         if cut.is_tiered and min(cut.limits.age_ms, cut.compacted_age_ms) < inf
-        for place in cut.places
-        if place in ends and ends[place] > starts[place]
+        for tp in cut.tps
+        if tp in ends and ends[tp] > starts[tp]
     }
 
 
@@ -452,7 +450,7 @@ async def _older(
     """
     by_age: dict[float, list[PartitionKey]] = defaultdict(list)
     for cut, age_ms in ages_ms:
-        by_age[age_ms] += [place for place in cut.places if place in ends and place not in skipped]
+        by_age[age_ms] += [tp for tp in cut.tps if tp in ends and tp not in skipped]
     counts = dict.fromkeys([*by_age.pop(inf, ()), *skipped], 0)
 
     async def search(age_ms: float) -> dict[PartitionKey, int]:
@@ -460,9 +458,9 @@ async def _older(
         return await topics_and_configs.known_offsets(cluster, by_age[age_ms], since_ms)
 
     for found in await in_portions(search, list(by_age)):
-        for place, offset in found.items():
-            first_kept = ends[place] if offset < 0 else min(offset, ends[place])
-            counts[place] = max(first_kept - starts[place], 0)
+        for tp, offset in found.items():
+            first_kept = ends[tp] if offset < 0 else min(offset, ends[tp])
+            counts[tp] = max(first_kept - starts[tp], 0)
     return counts
 
 
@@ -476,20 +474,18 @@ async def _beyond_size(
 
     Omit a partition if its size is needed but unknown.
     """
-    limited = {cut.topic: [index for _, index in cut.places] for cut in cuts if cut.limits.size_bytes < inf}
+    limited = {cut.topic: [index for _, index in cut.tps] for cut in cuts if cut.limits.size_bytes < inf}
     disks = await disk_use(cluster, or_nothing=True, topics=limited) if limited else {}
     tiers = await tiers_of(cluster, list(limited), cluster.brokers) if limited else {}
     totals = {at: each.remote_bytes + each.local_bytes - each.evictable_bytes for at, each in tiers.items()}
     counts = {}
     for cut in cuts:
-        for place in ends.keys() & cut.places:
-            records = ends[place] - starts[place]
+        for tp in ends.keys() & cut.tps:
+            records = ends[tp] - starts[tp]
             if cut.topic not in limited or not records:
-                counts[place] = 0
-            elif size := totals.get(place) or max(
-                (disk.sizes.get(place, 0) for disk in disks.values()), default=0
-            ):
-                counts[place] = round(records * max(1 - cut.limits.size_bytes / size, 0))
+                counts[tp] = 0
+            elif size := totals.get(tp) or max((disk.sizes.get(tp, 0) for disk in disks.values()), default=0):
+                counts[tp] = round(records * max(1 - cut.limits.size_bytes / size, 0))
     return counts
 
 

@@ -103,19 +103,19 @@ class _Sample:
 
     async def begin(self, leader: int, indexes: list[int]) -> None:
         """Choose some of a leader's partitions, and read the small sample from them."""
-        places = [(self._topic, each) for each in indexes[:ASKED_PARTITIONS_MAX]]
+        tps = [(self._topic, each) for each in indexes[:ASKED_PARTITIONS_MAX]]
         starts, ends = await all_of(
-            offsets_at(self._cluster, dict.fromkeys(places, at)) for at in (EARLIEST, LATEST)
+            offsets_at(self._cluster, dict.fromkeys(tps, at)) for at in (EARLIEST, LATEST)
         )
-        offsets = ((place, range(starts[place].offset, ends[place].offset)) for place in places)
+        offsets = ((tp, range(starts[tp].offset, ends[tp].offset)) for tp in tps)
         if filled := dict(islice((each for each in offsets if each[1]), READ_PARTITIONS_MAX)):
             self._offsets[leader] = filled
             await self._read(leader, _SMALL)
 
     async def _read(self, leader: int, depth: _Depth) -> None:
         wanted = {
-            place: FetchPosition(offsets[-depth.records :].start)
-            for place, offsets in self._offsets[leader].items()
+            tp: FetchPosition(offsets[-depth.records :].start)
+            for tp, offsets in self._offsets[leader].items()
         }
         request = fetch_request(wanted, depth.fetch_bytes, partition_bytes=depth.fetch_bytes // 4)
         parts = (await fetch(await self._cluster.broker(leader), request)).values()
@@ -126,7 +126,7 @@ class _Sample:
         for part in parts:
             try:
                 for each in islice(_newest_batch_first(part), depth.records):
-                    (self._tombstones if each.value is None else self.values).add((each.key, part.place[1]))
+                    (self._tombstones if each.value is None else self.values).add((each.key, part.tp[1]))
             except (ClientError, KafkaError, ProtocolError):
                 self.is_late = True
 

@@ -71,13 +71,13 @@ class TransactionalProducer:
         self.id, self.epoch = answer.producer_id, answer.producer_epoch
 
     @asynccontextmanager
-    async def transaction(self, places: Iterable[PartitionKey]) -> AsyncIterator[None]:
+    async def transaction(self, tps: Iterable[PartitionKey]) -> AsyncIterator[None]:
         """Commit what the block sends to these partitions, or abort it if the block fails or is cancelled."""
         end = EndTxnRequest(
             transactional_id=self._name, producer_id=self.id, producer_epoch=self.epoch, committed=True
         )
         try:
-            await self._add(places)
+            await self._add(tps)
             yield
             await self._retry(lambda: self._ask_coordinator(end, END_VERSION))
         except BaseException:
@@ -89,30 +89,30 @@ class TransactionalProducer:
             raise
 
     async def send(
-        self, place: PartitionKey, records: Sequence[Record], codec: int = compression.NONE
+        self, tp: PartitionKey, records: Sequence[Record], codec: int = compression.NONE
     ) -> dict[int, KafkaError]:
         """Append records in order.
 
         Return, by index, the errors of the records that are rejected as too large or invalid.
         """
-        return await self._deliver(place, body_of(records, range(len(records))), codec)
+        return await self._deliver(tp, body_of(records, range(len(records))), codec)
 
-    async def _deliver(self, place: PartitionKey, body: Body, codec: int) -> dict[int, KafkaError]:
-        batch = body.sealed(codec, (self.id, self.epoch), self._sequences[place], transactional=True)
+    async def _deliver(self, tp: PartitionKey, body: Body, codec: int) -> dict[int, KafkaError]:
+        batch = body.sealed(codec, (self.id, self.epoch), self._sequences[tp], transactional=True)
         try:
-            await self._retry(lambda: self._produce(place, batch))
+            await self._retry(lambda: self._produce(tp, batch))
         except KafkaError as error:
             if error.code not in _REFUSALS:
                 raise
             if body.records == 1:
                 return {body.lines[0]: error}
             first, second = halves(body)
-            return await self._deliver(place, first, codec) | await self._deliver(place, second, codec)
-        self._sequences[place] = (self._sequences[place] + body.records) % SEQUENCE_END
+            return await self._deliver(tp, first, codec) | await self._deliver(tp, second, codec)
+        self._sequences[tp] = (self._sequences[tp] + body.records) % SEQUENCE_END
         return {}
 
-    async def _produce(self, place: PartitionKey, batch: bytes) -> None:
-        topic, partition = place
+    async def _produce(self, tp: PartitionKey, batch: bytes) -> None:
+        topic, partition = tp
         data = PartitionProduceData(index=partition, records=batch)
         request = ProduceRequest(
             transactional_id=self._name,
@@ -120,7 +120,7 @@ class TransactionalProducer:
             timeout_ms=TIMEOUT_MS,
             topic_data=[TopicProduceData(name=topic, partition_data=[data])],
         )
-        answer = await (await self._cluster.leader(*place)).ask(request, newest=PRODUCE_VERSION)
+        answer = await (await self._cluster.leader(*tp)).ask(request, newest=PRODUCE_VERSION)
         part = answer.responses[0].partition_responses[0]
         if part.error_code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
             return
@@ -128,9 +128,9 @@ class TransactionalProducer:
             raise KafkaError(code_of(part.error_code), f"{topic}-{partition}: {part.error_message}")
         raise error_about(f"{topic}-{partition} cannot be written", part.error_code)
 
-    async def _add(self, places: Iterable[PartitionKey]) -> None:
+    async def _add(self, tps: Iterable[PartitionKey]) -> None:
         topics: dict[str, list[int]] = defaultdict(list)
-        for topic, partition in places:
+        for topic, partition in tps:
             topics[topic].append(partition)
         request = AddPartitionsToTxnRequest(
             v3_and_below_transactional_id=self._name,

@@ -27,7 +27,7 @@ from typing import NamedTuple
 from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.cluster import Cluster
 from kbroker.client.progress.group_watch import GroupWatch, History
-from kbroker.client.progress.lag import Progress, assigned_places, has_member, known_lag
+from kbroker.client.progress.lag import Progress, assigned_partitions, has_member, known_lag
 from kbroker.client.progress.unread import Budget, Lookup, Unread, Wanted, look_up
 from kbroker.model import PartitionKey
 
@@ -91,9 +91,9 @@ class PartitionStatus(NamedTuple):
     is_overlooked: bool = False  # whether members read the topic, but none is assigned this partition
 
     @property
-    def place(self) -> PartitionKey:
+    def tp(self) -> PartitionKey:
         """The topic and partition."""
-        return self.progress.place
+        return self.progress.tp
 
     @property
     def lag(self) -> int | None:
@@ -166,20 +166,20 @@ class GroupStatus(NamedTuple):
         found: dict[Doubt, list[PartitionKey]] = {doubt: [] for doubt in Doubt}
         for each in self.partitions:
             if each.is_unchecked:
-                found[_doubt_of(each, self.unreadable)].append(each.place)
-        return {doubt: places for doubt, places in found.items() if places}
+                found[_doubt_of(each, self.unreadable)].append(each.tp)
+        return {doubt: tps for doubt, tps in found.items() if tps}
 
     @property
     def leftover_topics(self) -> list[str]:
         """The topics that no member reads, and in which the group is inactive although it has members."""
-        inactive = {each.place[0] for each in self.partitions if each.status is Status.INACTIVE}
+        inactive = {each.tp[0] for each in self.partitions if each.status is Status.INACTIVE}
         return sorted(inactive) if self.described.members else []
 
     @property
     def overlooked(self) -> list[PartitionKey]:
         """The partitions with waiting records that no member is assigned, although members read their topic."""
         return [
-            each.place for each in self.partitions if each.is_overlooked and (each.lag or each.is_uncommitted)
+            each.tp for each in self.partitions if each.is_overlooked and (each.lag or each.is_uncommitted)
         ]
 
     @property
@@ -190,7 +190,7 @@ class GroupStatus(NamedTuple):
     @property
     def topics(self) -> list[str]:
         """The topics in which the group has offsets or assigned partitions."""
-        return sorted({each.place[0] for each in self.partitions})
+        return sorted({each.tp[0] for each in self.partitions})
 
 
 def urgency(each: PartitionStatus | GroupStatus) -> tuple[int, int, int]:
@@ -207,7 +207,7 @@ def _doubt_of(each: PartitionStatus, unreadable: frozenset[str]) -> Doubt:
         return Doubt.NO_LEADER
     if each.unread:
         return Doubt.FUTURE if each.unread.timestamp >= 0 else Doubt.UNDATED
-    return Doubt.DENIED if each.place[0] in unreadable else Doubt.NOT_READ
+    return Doubt.DENIED if each.tp[0] in unreadable else Doubt.NOT_READ
 
 
 def status_of(each: PartitionStatus, *, is_assigned: bool) -> Status | None:
@@ -246,16 +246,14 @@ async def group_statuses_of(
     to them. With `keep_records`, the result includes the oldest unread records themselves, truncated.
     """
     groups, now, now_ms = list(groups), clock(), time.time_ns() // 1_000_000
-    assigned = {described.group_id: assigned_places(described) for described, _ in groups}
+    assigned = {described.group_id: assigned_partitions(described) for described, _ in groups}
     wanted = [
-        Wanted(name, has_member(row.place, assigned[name]), (row.place, row.committed), row.end)
+        Wanted(name, has_member(row.tp, assigned[name]), (row.tp, row.committed), row.end)
         for name, rows in ((described.group_id, rows) for described, rows in groups)
         for row in rows
         if row.lag and row.committed is not None and row.end is not None
     ]
-    uncommitted = {
-        row.place: row.end for _, rows in groups for row in rows if row.committed is None and row.end
-    }
+    uncommitted = {row.tp: row.end for _, rows in groups for row in rows if row.committed is None and row.end}
     budget = budget or Budget(LOOKUP_SECONDS, READS_PER_BROKER)
     recent_ms = range(now_ms - 1000 * BEHIND_SECONDS, now_ms + 1000 * BEHIND_SECONDS)
     lookup = await look_up(
@@ -278,22 +276,22 @@ def judge(
     now_ms: int,
 ) -> GroupStatus:
     """Compute a group's time lag and status from a lookup. `now` is monotonic time, and `now_ms` is wall clock time."""
-    read = [(row, lookup.unread.get((row.place, row.committed or 0)) if row.lag else None) for row in rows]
+    read = [(row, lookup.unread.get((row.tp, row.committed or 0)) if row.lag else None) for row in rows]
     histories = watch.add(now, described, read) if watch else [History()] * len(rows)
-    assigned, partitions = assigned_places(described), []
+    assigned, partitions = assigned_partitions(described), []
     topics_read = {topic for topic, _ in assigned or ()}
     for (row, unread), history in zip(read, histories, strict=True):
-        is_recent = (row.place, row.committed) in lookup.recent
-        is_empty = row.end == 0 or row.place in lookup.empty
+        is_recent = (row.tp, row.committed) in lookup.recent
+        is_empty = row.end == 0 or row.tp in lookup.empty
         # A share group without members has no start offset in the partitions that it has never fetched.
         is_expected = bool(described.members) or described.kind != SHARE
         is_uncommitted = row.committed is None and is_expected and not is_empty
-        is_assigned = has_member(row.place, assigned)
+        is_assigned = has_member(row.tp, assigned)
         is_overlooked = not is_assigned and row.topic in topics_read
         age_ms = _age_ms(row, unread, now_ms)
         facts = PartitionStatus(row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked)
         partitions.append(facts._replace(status=status_of(facts, is_assigned=is_assigned)))
-    unreadable = frozenset(row.place[0] for row in rows if row.place[0] in lookup.unreadable)
+    unreadable = frozenset(row.tp[0] for row in rows if row.tp[0] in lookup.unreadable)
     return _in_total(described, partitions, unreadable)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, Description
-from kbroker.client.progress.lag import Progress, assigned_places, has_member, known_lag
+from kbroker.client.progress.lag import Progress, assigned_partitions, has_member, known_lag
 from kbroker.client.progress.unread import Unread
 from kbroker.model import PartitionKey
 
@@ -60,9 +60,9 @@ class GroupWatch:
         Each row has a partition's offsets and its next unread record, or None if that record was not fetched.
         """
         members = frozenset(member.member_id for member in described.members)
-        assigned, histories = assigned_places(described), []
+        assigned, histories = assigned_partitions(described), []
         for row, unread in rows:
-            last = self._seen.get(row.place)
+            last = self._seen.get(row.tp)
             if last and now - last.at > GAP_SECONDS_MAX and members.isdisjoint(last.members):
                 last = None
             ends = tuple(each for each in last.ends if now - each[0] < ENDS_SECONDS) if last else ()
@@ -71,7 +71,7 @@ class GroupWatch:
                 ends += ((now, row.end),)
             still, waiting = None, None
             if (
-                has_member(row.place, assigned)
+                has_member(row.tp, assigned)
                 and row.committed is not None
                 and row.lag != 0
                 and (not unread or unread.offset is not None)
@@ -82,7 +82,7 @@ class GroupWatch:
                     still = now, row
                 if unread and unread.offset is not None and (not waiting or waiting[1] != unread.offset):
                     waiting = now, unread.offset
-            self._seen[row.place] = _Seen(now, row, members, ends, still, waiting)
+            self._seen[row.tp] = _Seen(now, row, members, ends, still, waiting)
             histories.append(
                 History(now - still[0] if still else 0, now - waiting[0] if waiting else 0, keeps_up)
             )
@@ -123,7 +123,7 @@ class LagRate:
     def add(self, now: float, rows: Sequence[Progress]) -> float | None:
         """Record an observation of all the group's partitions, and return the rate, or None if it is too early to tell."""
         lag, _ = known_lag(row.lag for row in rows)
-        offsets = {row.place: row.committed for row in rows if row.lag is not None}
+        offsets = {row.tp: row.committed for row in rows if row.lag is not None}
         if offsets.keys() != self._offsets.keys():  # the total lag is comparable only for the same partitions
             self._samples.clear()
         follows_commit, self._offsets = bool(self._samples) and offsets != self._offsets, offsets

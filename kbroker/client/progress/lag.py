@@ -58,7 +58,7 @@ class Progress(NamedTuple):
     is_hidden: bool = False  # whether the user may not describe the topic, and so cannot see its offsets
 
     @property
-    def place(self) -> PartitionKey:
+    def tp(self) -> PartitionKey:
         """The topic and partition."""
         return self.topic or "", self.partition or 0
 
@@ -105,21 +105,21 @@ def known_lag(lags: Iterable[int | None]) -> tuple[int | None, int]:
     return sum(known) if known else None, len(lags) - len(known)
 
 
-def assigned_places(described: Description) -> set[PartitionKey] | None:
+def assigned_partitions(described: Description) -> set[PartitionKey] | None:
     """Return the partitions that the group's members have or are about to get, or None if they are unknown.
 
     They are unknown while an assignment is being computed, and in a classic group whose assignments cannot be decoded.
     """
     if not described.members:
         return set()
-    places = {place for member in described.members for place in (*member.assigned, *(member.target or ()))}
+    tps = {tp for member in described.members for tp in (*member.assigned, *(member.target or ()))}
     is_settled = described.group_state in ("Stable", "Reconciling")
-    return places if is_settled and (places or described.kind != CLASSIC) else None
+    return tps if is_settled and (tps or described.kind != CLASSIC) else None
 
 
-def has_member(place: PartitionKey, assigned: set[PartitionKey] | None) -> bool:
-    """Return whether a member may be reading a partition. `assigned` is the result of `assigned_places`."""
-    return assigned is None or place in assigned
+def has_member(tp: PartitionKey, assigned: set[PartitionKey] | None) -> bool:
+    """Return whether a member may be reading a partition. `assigned` is the result of `assigned_partitions`."""
+    return assigned is None or tp in assigned
 
 
 async def progress_of(cluster: Cluster, described: Description) -> list[Progress]:
@@ -159,17 +159,15 @@ async def _with_ends(
     hidden = {
         topic.name or "" for topic in listed if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
     }
-    places = {
+    tps = {
         group: {
             (topic, index) for topic in _topics_read(each) for index in range(counts.get(topic, 0))
         }.union(each.committed)
         for group, each in groups.items()
     }
-    visible = {place for own in places.values() for place in own if place[0] not in hidden}
+    visible = {tp for own in tps.values() for tp in own if tp[0] not in hidden}
     ends = await known_offsets(cluster, visible, LATEST)
-    return {
-        group: (each.described, _rows(each, places[group], ends, hidden)) for group, each in groups.items()
-    }
+    return {group: (each.described, _rows(each, tps[group], ends, hidden)) for group, each in groups.items()}
 
 
 def _topics_read(offsets: _Offsets) -> set[str]:
@@ -180,7 +178,7 @@ def _topics_read(offsets: _Offsets) -> set[str]:
     """
     if offsets.described.protocol_type not in (CONSUMER, SHARE, STREAMS):
         return set()
-    assigned = assigned_places(offsets.described) or ()
+    assigned = assigned_partitions(offsets.described) or ()
     return {topic for topic, _ in assigned or offsets.committed}
 
 
@@ -239,34 +237,34 @@ async def _offsets_of(
 ) -> _Offsets:
     """Fetch a group's committed offsets, unless they are already `known`. For a share group, fetch its start offsets."""
     offsets: dict[PartitionKey, int | None] = {
-        place: None for member in described.members for place in member.assigned
+        tp: None for member in described.members for tp in member.assigned
     }
     if described.kind == SHARE:
         starts = (await start_offsets(cluster, described.group_id)).items()
-        offsets |= {place: start.offset for place, start in starts}
-        return _Offsets(described, offsets, {place: start.lag for place, start in starts})
+        offsets |= {tp: start.offset for tp, start in starts}
+        return _Offsets(described, offsets, {tp: start.lag for tp, start in starts})
     if known is None:
-        known = {place: each.offset for place, each in (await committed(cluster, described.group_id)).items()}
+        known = {tp: each.offset for tp, each in (await committed(cluster, described.group_id)).items()}
     return _Offsets(described, {**offsets, **known})
 
 
 def _rows(
     offsets: _Offsets,
-    places: Iterable[PartitionKey],
+    tps: Iterable[PartitionKey],
     ends: Mapping[PartitionKey, int],
     hidden: Container[str],
 ) -> list[Progress]:
     owners, rows = _owners(offsets.described), []
-    for place in sorted(places):
-        offset, end = offsets.committed.get(place), ends.get(place)
-        if end == 0 and not offsets.described.members and place not in offsets.committed:
+    for tp in sorted(tps):
+        offset, end = offsets.committed.get(tp), ends.get(tp)
+        if end == 0 and not offsets.described.members and tp not in offsets.committed:
             continue  # a partition that never held a record must not make a stopped group's total lag unknown
         if offsets.counted is not None:
-            lag = offsets.counted.get(place)
+            lag = offsets.counted.get(tp)
         else:
             lag = max(end - offset, 0) if end is not None and offset is not None else None
-        member, client, host = owners.get(place, (None, None, None))
-        rows.append(Progress(*place, offset, end, lag, member, client, host, place[0] in hidden))
+        member, client, host = owners.get(tp, (None, None, None))
+        rows.append(Progress(*tp, offset, end, lag, member, client, host, tp[0] in hidden))
     return rows
 
 
@@ -277,9 +275,9 @@ def _owners(described: Description) -> dict[PartitionKey, tuple[str, str, str]]:
     """
     owners: dict[PartitionKey, tuple[str, str, str]] = {}
     for member in described.members:
-        for place in member.assigned:
+        for tp in member.assigned:
             id, client, host = member.member_id, member.client_id, member.client_host
-            if described.kind == SHARE and (others := owners.get(place)):
+            if described.kind == SHARE and (others := owners.get(tp)):
                 id, client, host = f"{others[0]},{id}", f"{others[1]},{client}", f"{others[2]},{host}"
-            owners[place] = id, client, host
+            owners[tp] = id, client, host
     return owners

@@ -16,7 +16,7 @@ from enum import StrEnum
 from typing import NamedTuple, TypeGuard
 
 from kbroker.client.admin.groups import committed, describe_group, pending_in_transactions
-from kbroker.client.admin.partial_changes import listed_places
+from kbroker.client.admin.partial_changes import listed_partitions
 from kbroker.client.cluster import RETRY_SECONDS_MAX, Cluster
 from kbroker.client.errors import ClientError, raise_error
 from kbroker.client.progress.resets import effect_of_move
@@ -170,7 +170,7 @@ def _cut_off(summary: str, started: Started, partitions: dict[PartitionKey, Part
 
 
 def _all(started: Started, result: Result, text: str) -> dict[PartitionKey, PartitionOutcome]:
-    return {place: PartitionOutcome(*move, result, text) for place, move in started.moves.items()}
+    return {tp: PartitionOutcome(*move, result, text) for tp, move in started.moves.items()}
 
 
 async def _after_write(cluster: Cluster, started: Started, reported: list[ResetPartition]) -> Outcome:
@@ -178,7 +178,7 @@ async def _after_write(cluster: Cluster, started: Started, reported: list[ResetP
     if not started.written or _fetches(reported) > _fetches(started.written):
         started.advanced_at = now
     started.written = reported
-    partitions = {_place(each): _judge(each, started.moves[_place(each)]) for each in reported}
+    partitions = {_tp_of(each): _judge(each, started.moves[_tp_of(each)]) for each in reported}
     undecided = [each for each in reported if each.conflicting_commit < 0]
     waited = now - started.advanced_at
     unfetched = [each for each in undecided if not each.is_fetched]
@@ -189,7 +189,7 @@ async def _after_write(cluster: Cluster, started: Started, reported: list[ResetP
     waits = await _waits_for_transactions(cluster, started.group, undecided)
     for each in undecided:
         if each.holder and (wait := waits.get(each.holder.member_id)) and each.first_commit < 0:
-            partitions[_place(each)] = _judge(each, started.moves[_place(each)], wait)
+            partitions[_tp_of(each)] = _judge(each, started.moves[_tp_of(each)], wait)
     return Outcome(True, _verdict(started.group, partitions), partitions)
 
 
@@ -208,20 +208,20 @@ async def _waits_for_transactions(
         members = [
             each for each in (await describe_group(cluster, group)).members if each.member_id in silent
         ]
-        assigned = [place for member in members for place in member.assigned]
+        assigned = [tp for member in members for tp in member.assigned]
         pending = await pending_in_transactions(cluster, group, assigned)
     except (KafkaError, ClientError):
         return {}  # the result is already known, and must not be lost for want of an explanation
     return {
         member.member_id: (
-            f"An open transaction has sent offsets for this group in {listed_places(sorted(places))}, and a "
+            f"An open transaction has sent offsets for this group in {listed_partitions(sorted(tps))}, and a "
             "consumer cannot fetch its offsets until that transaction ends or times out. The consumer then "
             "continues without a restart. The new offset is safe, because it supersedes the offsets that were "
             f"sent before the reset. To find the transaction, run `{cluster.commands.line('transaction list')}`. "
             f"To abort it, which discards its records, run `{cluster.commands.line('transaction abort', 'ID')}`"
         )
         for member in members
-        if (places := pending.intersection(member.assigned))
+        if (tps := pending.intersection(member.assigned))
     }
 
 
@@ -230,8 +230,8 @@ async def _may_be_fetched(cluster: Cluster, group: str, unfetched: list[ResetPar
     if any(_is_known(each.holder) or _is_known(each.former_holder) for each in unfetched):
         return True
     described = await describe_group(cluster, group)
-    assigned = {place for member in described.members for place in member.assigned}
-    return described.group_state != "Stable" or not assigned.isdisjoint(map(_place, unfetched))
+    assigned = {tp for member in described.members for tp in member.assigned}
+    return described.group_state != "Stable" or not assigned.isdisjoint(map(_tp_of, unfetched))
 
 
 def _judge(reported: ResetPartition, previewed: Move, wait: str = "") -> PartitionOutcome:
@@ -272,14 +272,14 @@ def _judge(reported: ResetPartition, previewed: Move, wait: str = "") -> Partiti
 async def _after_loss(cluster: Cluster, started: Started) -> Outcome:
     """Judge a reset that the coordinator does not know, from its last report and from the committed offsets."""
     offsets = await committed(cluster, started.group, started.moves)
-    reports = {_place(each): each for each in started.written}
+    reports = {_tp_of(each): each for each in started.written}
     partitions = {}
-    for place, move in started.moves.items():
-        current = offsets[place].offset if place in offsets else None
-        if place in reports:
-            partitions[place] = _judge_written(_judge(reports[place], move), current)
+    for tp, move in started.moves.items():
+        current = offsets[tp].offset if tp in offsets else None
+        if tp in reports:
+            partitions[tp] = _judge_written(_judge(reports[tp], move), current)
         else:
-            partitions[place] = PartitionOutcome(*move, *_judge_unreported(move, current))
+            partitions[tp] = PartitionOutcome(*move, *_judge_unreported(move, current))
     if reports:
         return Outcome(True, _verdict(started.group, partitions), partitions)
     summary = (
@@ -362,5 +362,5 @@ def _fetches(reported: list[ResetPartition]) -> int:
     return sum(each.is_fetched for each in reported)
 
 
-def _place(reported: ResetPartition) -> PartitionKey:
+def _tp_of(reported: ResetPartition) -> PartitionKey:
     return reported.topic, reported.partition

@@ -45,9 +45,9 @@ class Reset(NamedTuple):
     # The partitions for which the user must choose a position before a running group can be reset.
     uncommitted: Sequence[PartitionKey] = ()
 
-    def effect(self, place: PartitionKey) -> str:
+    def effect(self, tp: PartitionKey) -> str:
         """Describe which offsets of a partition the reset skips or repeats."""
-        return effect_of_move(self.old.get(place), self.new[place])
+        return effect_of_move(self.old.get(tp), self.new[tp])
 
 
 def effect_of_move(old: int | None, new: int) -> str:
@@ -69,14 +69,14 @@ async def plan_reset(
     If `wanted` is None, reset all committed partitions except a streams group's repartition topics. The application
     refills those topics from its input, so it would process their records twice.
     """
-    old = {place: each.offset for place, each in (await committed(cluster, group)).items()}
+    old = {tp: each.offset for tp, each in (await committed(cluster, group)).items()}
     described = await _described(cluster, group)
     is_new, notices = described.group_state == DEAD, []
     if is_new and (wanted is None or not isinstance(to, Position)):
         raise NoSuchGroup(f"there is no group {group!r}")
     if wanted is None:
         spared = {topic for topic, _ in old}.intersection(described.repartition_topics or ())
-        wanted = sorted(place for place in old if place[0] not in spared)
+        wanted = sorted(tp for tp in old if tp[0] not in spared)
         notices += [
             f"the repartition topic {topic} keeps its offsets unless you specify it explicitly"
             for topic in sorted(spared)
@@ -97,12 +97,12 @@ async def plan_reset(
     return Reset(old, new, asked, obstacle, notices, is_new, has_members=obstacle is not None)
 
 
-async def check_topics(cluster: Cluster, group: str, places: Iterable[PartitionKey]) -> dict[str, str]:
+async def check_topics(cluster: Cluster, group: str, tps: Iterable[PartitionKey]) -> dict[str, str]:
     """Return the id of each topic of a reset, or raise Denied if the user may not read one of the topics.
 
     The coordinator would reject only the offsets of that topic, and would move the group in the other topics.
     """
-    topics = (await cluster.metadata(sorted({topic for topic, _ in places}), operations=True)).topics
+    topics = (await cluster.metadata(sorted({topic for topic, _ in tps}), operations=True)).topics
     if denied := sorted(each.name or "" for each in topics if is_denied(each, Operation.READ)):
         raise Denied(
             ErrorCode.TOPIC_AUTHORIZATION_FAILED,
@@ -123,8 +123,8 @@ async def _notices_of_dropped_letters(
         f"{each.topic}-{each.partition}: the skipped records from offset {each.first_offset} onward will get "
         f"no dead letters. The reset discards their pending dead letters, which have not been written yet "
         f"because {each.message}"
-        for place, each in (letters.waiting.items() if letters else ())
-        if new.get(place, 0) > each.first_offset
+        for tp, each in (letters.waiting.items() if letters else ())
+        if new.get(tp, 0) > each.first_offset
     ]
 
 
@@ -135,7 +135,7 @@ def shifted(
     for topic, partition in wanted:
         if (topic, partition) not in committed:
             raise NothingCommitted(f"the group has no committed offsets in {topic}-{partition}")
-    return {place: committed[place] + shift for place in wanted}
+    return {tp: committed[tp] + shift for tp in wanted}
 
 
 async def obstacle_to_reset(cluster: Cluster, group: str) -> str | None:

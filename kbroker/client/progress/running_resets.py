@@ -16,7 +16,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import Mapping, Sequence
 
-from kbroker.client.admin.partial_changes import listed_places
+from kbroker.client.admin.partial_changes import listed_partitions
 from kbroker.client.admin.positions import END, Position, offsets_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, Disconnected
@@ -29,10 +29,10 @@ from kbroker.protocol.messages.own import (
     RESET_RESPONSE_SECONDS,
     ResetAction,
     ResetOffset,
-    ResetPlace,
     ResetRunningGroupRequest,
     ResetRunningGroupResponse,
     ResetState,
+    ResetTopicPartition,
 )
 
 REBALANCES = (
@@ -82,7 +82,7 @@ async def plan_running_reset(
     notices = [*plan.notices, REBALANCES]
     if never_written:
         notices.append(
-            f"the reset also commits offset 0 in {listed_places(never_written)}, where nothing has been "
+            f"the reset also commits offset 0 in {listed_partitions(never_written)}, where nothing has been "
             "written or committed yet, so that the rebalances cannot skip a first record"
         )
     new = plan.new | added
@@ -101,10 +101,12 @@ async def start_running_reset(
     if checked is None:
         raise _cannot_withhold(group)
     never_written, _ = await _split_uncommitted(cluster, checked)
-    started = Started(group, uuid.uuid4().hex, {place: Move(old.get(place), new[place]) for place in new})
+    started = Started(group, uuid.uuid4().hex, {tp: Move(old.get(tp), new[tp]) for tp in new})
     request = _request(ResetAction.START, group, old, new)
     request.reset_id = bytes.fromhex(started.id)
-    request.never_written = [ResetPlace(topic=topic, partition=index) for topic, index in never_written]
+    request.never_written = [
+        ResetTopicPartition(topic=topic, partition=index) for topic, index in never_written
+    ]
     may_have_started = False
 
     async def start() -> None:
@@ -139,8 +141,8 @@ def _request(
     action: ResetAction, group: str, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]
 ) -> ResetRunningGroupRequest:
     offsets = [
-        ResetOffset(topic=place[0], partition=place[1], offset=offset, previewed_offset=old.get(place, -1))
-        for place, offset in sorted(new.items())
+        ResetOffset(topic=tp[0], partition=tp[1], offset=offset, previewed_offset=old.get(tp, -1))
+        for tp, offset in sorted(new.items())
     ]
     return ResetRunningGroupRequest(group_id=group, action=action, offsets=offsets)
 
@@ -149,12 +151,12 @@ async def _split_uncommitted(
     cluster: Cluster, response: ResetRunningGroupResponse
 ) -> tuple[list[PartitionKey], list[PartitionKey]]:
     """Return the uncommitted partitions that have never held a record, and those that have."""
-    places = sorted((each.topic, each.partition) for each in response.uncommitted)
-    if not places:
+    tps = sorted((each.topic, each.partition) for each in response.uncommitted)
+    if not tps:
         return [], []
-    await cluster.metadata(sorted({topic for topic, _ in places}))  # all leaders with one request
-    ends = await offsets_of(cluster, places, END)
-    return [place for place in places if not ends[place]], [place for place in places if ends[place]]
+    await cluster.metadata(sorted({topic for topic, _ in tps}))  # all leaders with one request
+    ends = await offsets_of(cluster, tps, END)
+    return [tp for tp in tps if not ends[tp]], [tp for tp in tps if ends[tp]]
 
 
 def _obstacle_in(response: ResetRunningGroupResponse, group: str) -> str | None:
@@ -172,8 +174,8 @@ def _refusal(
     if obstacle := _obstacle_in(response, started.group):
         return ClientError(obstacle)
     if response.state == ResetState.UNCOMMITTED:
-        places = {(each.topic, each.partition) for each in response.uncommitted}.difference(never_written)
-        return OutdatedPreview(_may_skip(started.group, sorted(places)))
+        tps = {(each.topic, each.partition) for each in response.uncommitted}.difference(never_written)
+        return OutdatedPreview(_may_skip(started.group, sorted(tps)))
     passed = [
         f"in {each.topic}-{each.partition} it has committed {each.old_offset}, so the reset now "
         f"{effect_of_move(each.old_offset, each.offset)}"
@@ -183,9 +185,9 @@ def _refusal(
     return OutdatedPreview(f"group {started.group} has already passed the new offset: {'; '.join(passed)}")
 
 
-def _may_skip(group: str, places: Sequence[PartitionKey]) -> str:
+def _may_skip(group: str, tps: Sequence[PartitionKey]) -> str:
     return (
-        f"group {group} has no committed offset in {listed_places(places)}, so the rebalances of the reset "
+        f"group {group} has no committed offset in {listed_partitions(tps)}, so the rebalances of the reset "
         "could make its consumers skip records there"
     )
 

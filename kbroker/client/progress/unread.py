@@ -120,9 +120,9 @@ async def look_up(
         useful = (each for each in readable if budget.reads_recent or each.spot not in found.recent)
         chosen = _by_urgency(useful, found.recent)[: budget.reads_per_broker]
         with suppress(KafkaError, ClientError):
-            places = [place for place in uncommitted if cluster.known_leader(place) == leader]
-            starts = await known_offsets(cluster, places, EARLIEST)
-            found.empty.update(place for place, start in starts.items() if start >= uncommitted[place])
+            tps = [tp for tp in uncommitted if cluster.known_leader(tp) == leader]
+            starts = await known_offsets(cluster, tps, EARLIEST)
+            found.empty.update(tp for tp, start in starts.items() if start >= uncommitted[tp])
             readers = await _readers(cluster, {each.spot[0]: each.end for each in chosen})
             await read_all(leader, readers, [each.spot for each in chosen])
         del unfinished[leader]
@@ -179,9 +179,9 @@ async def _recent(cluster: Cluster, wanted: Sequence[Wanted], recent_ms: range) 
         firsts = await offsets_at(cluster, {each.spot[0]: recent_ms.start for each in wanted})
     except (KafkaError, ClientError):
         return []
-    starts = {place: first.offset for place, first in firsts.items() if first.timestamp in recent_ms}
+    starts = {tp: first.offset for tp, first in firsts.items() if first.timestamp in recent_ms}
     spots = (each.spot for each in wanted)
-    return [(place, offset) for place, offset in spots if place in starts and offset >= starts[place]]
+    return [(tp, offset) for tp, offset in spots if tp in starts and offset >= starts[tp]]
 
 
 def _by_urgency(wanted: Iterable[Wanted], recent: set[Spot]) -> list[Wanted]:
@@ -207,8 +207,8 @@ async def _readers(cluster: Cluster, ends: Mapping[PartitionKey, int]) -> dict[s
         ]
     )
     bounds: dict[str, dict[int, Bounds]] = defaultdict(dict)
-    for place in starts.keys() & stables.keys():
-        bounds[place[0]][place[1]] = Bounds(starts[place], min(stables[place], ends[place]), ends[place])
+    for tp in starts.keys() & stables.keys():
+        bounds[tp[0]][tp[1]] = Bounds(starts[tp], min(stables[tp], ends[tp]), ends[tp])
     return {topic: LogReader(cluster, topic, own, fetch_bytes=FETCH_BYTES) for topic, own in bounds.items()}
 
 

@@ -67,7 +67,7 @@ class Job(NamedTuple):
     outcome: Outcome
     letter: Stub
     entry: Entry  # the original record, or the dead letter without its headers
-    place: PartitionKey
+    tp: PartitionKey
 
 
 class Run:
@@ -181,8 +181,8 @@ class Run:
             if self._choice.takes(letter):
                 chosen.append(Stub.of(letter))
         elif self._choice.takes(letter):
-            place = Original(self.report.letter_topic, entry.partition, entry.record.offset)
-            self.report.count(place, Outcome.MALFORMED)
+            location = Original(self.report.letter_topic, entry.partition, entry.record.offset)
+            self.report.count(location, Outcome.MALFORMED)
 
     async def _find_letter_topic(self) -> str:
         told = await required_dead_letters(self._cluster, self._group)
@@ -234,23 +234,23 @@ class Run:
         judge = Judge(self._choice, sent, compacted)
         originals, copies = Records(self._cluster), Records(self._cluster)
         for original, letters in sorted(self._letters.items()):
-            place = targets.place_for(original)
+            tp = targets.partition_for(original)
             outcomes = set()
             for letter in sorted(letters, key=lambda each: -each.timestamp):
                 if judge.is_answered(original, letter):
                     outcomes.add(Outcome.SENT_BEFORE)
                     continue
-                if place is None:
+                if tp is None:
                     outcomes.add(Outcome.NOT_READ)
                     continue
-                found = await originals.at(*original) if original.partition == place[1] else None
+                found = await originals.at(*original) if original.partition == tp[1] else None
                 outcome, key = judge.decide(original, letter, found)
                 outcomes.add(outcome)
                 if key is not None:
                     entry = (
                         found if found and outcome is Outcome.ORIGINAL else await self._copy(copies, letter)
                     )
-                    yield Job(key, outcome, letter, entry, place)
+                    yield Job(key, outcome, letter, entry, tp)
             for outcome in outcomes - {Outcome.SENT_BEFORE} or outcomes:
                 if not outcome.is_sent:
                     self.report.count(original, outcome)
@@ -278,13 +278,13 @@ class Run:
 
     async def _send_round(self, jobs: list[Job]) -> list[Key]:
         """Resend records in one transaction, and return the `Key` of each record that the brokers accepted."""
-        by_place: dict[PartitionKey, list[Job]] = defaultdict(list)
+        by_partition: dict[PartitionKey, list[Job]] = defaultdict(list)
         for job in jobs:
-            by_place[job.place].append(job)
-        ends = await topics_and_configs.offsets_at(self._cluster, dict.fromkeys(by_place, LATEST))
-        async with self._producer.transaction([(self._topic, 0), *by_place]):
-            await self._append_receipts({job.key: self._sending(job, ends[job.place].offset) for job in jobs})
-            refusals = await all_of(self._append_jobs(place, each) for place, each in by_place.items())
+            by_partition[job.tp].append(job)
+        ends = await topics_and_configs.offsets_at(self._cluster, dict.fromkeys(by_partition, LATEST))
+        async with self._producer.transaction([(self._topic, 0), *by_partition]):
+            await self._append_receipts({job.key: self._sending(job, ends[job.tp].offset) for job in jobs})
+            refusals = await all_of(self._append_jobs(tp, each) for tp, each in by_partition.items())
             refused = {key: error for each in refusals for key, error in each.items()}
             if refused:
                 await self._append_receipts(dict.fromkeys(refused))
@@ -303,19 +303,19 @@ class Run:
             letter_topic=self.report.letter_topic,
             letter_timestamp=job.letter.timestamp,
             sent_timestamp=self._now_ms(),
-            partition=job.place[1],
+            partition=job.tp[1],
             offset_min=offset_min,
             producer_id=self._producer.id,
             producer_epoch=self._producer.epoch,
         )
 
-    async def _append_jobs(self, place: PartitionKey, jobs: list[Job]) -> dict[Key, KafkaError]:
+    async def _append_jobs(self, tp: PartitionKey, jobs: list[Job]) -> dict[Key, KafkaError]:
         # Use the current time, because retention could immediately delete a record with its old timestamp. Keep the
         # compression, because the record may fit within the size limit only when compressed.
         now_ms = self._now_ms()
         records = [job.entry.record._replace(timestamp=now_ms) for job in jobs]
         codec = max(compression.CODECS[job.entry.batch.codec] for job in jobs)
-        refused = await self._producer.send(place, records, codec)
+        refused = await self._producer.send(tp, records, codec)
         return {jobs[index].key: error for index, error in refused.items()}
 
 

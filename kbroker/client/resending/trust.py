@@ -38,21 +38,21 @@ class Targets(NamedTuple):
     async def of(cls, cluster: Cluster, group: str, originals: Iterable[Original]) -> Targets:
         """Look up the partitions that the group reads. Metadata is not requested for any other topic in `originals`."""
         starts = await start_offsets(cluster, group)
-        read = frozenset(place for place, start in starts.items() if start.offset is not None)
+        read = frozenset(tp for tp, start in starts.items() if start.offset is not None)
         topics = {topic for topic, _ in read} & {original.topic for original in originals}
         counts = each_result(lambda topic: count_partitions(cluster, topic), sorted(topics))
         return cls(read, {topic: count async for topic, count in counts})
 
-    def place_for(self, original: Original) -> PartitionKey | None:
+    def partition_for(self, original: Original) -> PartitionKey | None:
         """Return the partition to which a failed record is resent, or None if the group does not read that partition."""
         count = self.counts.get(original.topic, 0)
         # Wrap the partition number, because the topic may have been recreated with fewer partitions.
-        place = (original.topic, original.partition % count if count else -1)
-        return place if place in self.read else None
+        tp = (original.topic, original.partition % count if count else -1)
+        return tp if tp in self.read else None
 
     def confirms(self, letter: Letter) -> bool:
         """Return whether a dead letter is committed, and refers to a partition that the group reads."""
-        return is_committed(letter.entry) and bool(letter.original and self.place_for(letter.original))
+        return is_committed(letter.entry) and bool(letter.original and self.partition_for(letter.original))
 
 
 def is_committed(entry: Entry) -> bool:

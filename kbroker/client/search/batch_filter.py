@@ -51,14 +51,14 @@ class Search:
         on_unjudged: Callable[[PartitionKey, Record], None],
     ) -> None:
         self._criteria, self._decoder_of, self._on_unjudged = criteria, decoder_of, on_unjudged
-        self._place, self._filter = ("", 0), criteria.filter(decoder_of(""))
+        self._tp, self._filter = ("", 0), criteria.filter(decoder_of(""))
 
-    def begin(self, place: PartitionKey) -> None:
+    def begin(self, tp: PartitionKey) -> None:
         """Prepare to filter one partition's batches from one response.
 
         A new decoder is created, so that failed schema lookups are retried.
         """
-        self._place, self._filter = place, self._criteria.filter(self._decoder_of(place[0]))
+        self._tp, self._filter = tp, self._criteria.filter(self._decoder_of(tp[0]))
 
     def may_match(self, body: bytes) -> bool:
         """Return False if a batch's decompressed records (`body`) cannot contain a match, and need not be decoded."""
@@ -67,14 +67,14 @@ class Search:
     async def matching(self, records: Sequence[Record], count_max: int | None) -> list[Record]:
         """Return up to `count_max` matching records, or all matching records if it is None."""
         found: list[Record] = []
-        matches = partial(self._filter.matches, self._place[1])
+        matches = partial(self._filter.matches, self._tp[1])
         for record in records:
             try:
                 is_wanted = matches(record)
             except NotFetched:
                 is_wanted = await with_schemas(partial(matches, record))
             if is_wanted is None:
-                self._on_unjudged(self._place, record)
+                self._on_unjudged(self._tp, record)
             elif is_wanted:
                 found.append(record)
                 if len(found) == count_max:

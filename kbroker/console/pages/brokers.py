@@ -27,14 +27,14 @@ class Replica(NamedTuple):
     is_internal: bool
 
     @property
-    def place(self) -> tuple[bool, str, int]:
+    def sort_key(self) -> tuple[bool, str, int]:
         """The sort key by name, with internal topics last."""
         return self.is_internal, self.health.topic, self.health.partition
 
 
 REPLICA_KEYS: Keys = {
-    "condition": lambda replica: (list(Condition).index(replica.health.condition), *replica.place),
-    "partition": lambda replica: replica.place,
+    "condition": lambda replica: (list(Condition).index(replica.health.condition), *replica.sort_key),
+    "partition": lambda replica: replica.sort_key,
     "role": lambda replica: not replica.leads,
     "size": lambda replica: replica.size_bytes,
 }

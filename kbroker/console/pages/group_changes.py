@@ -65,13 +65,11 @@ async def reset(page: Page) -> Response:
     asked = {name: page.text(name) for name in _FIELDS}
     hidden = asked | {"previewed": _encoded(plan.new)}
     if plan.has_members:
-        hidden["previewed_from"] = _encoded(
-            {place: plan.old[place] for place in plan.new if place in plan.old}
-        )
+        hidden["previewed_from"] = _encoded({tp: plan.old[tp] for tp in plan.new if tp in plan.old})
     return page.render(
         "reset.html",
         plan=plan,
-        skipping={place for place, offset in plan.new.items() if plan.old.get(place, offset) < offset},
+        skipping={tp for tp, offset in plan.new.items() if plan.old.get(tp, offset) < offset},
         outdated=outdated,
         hidden=hidden,
         command=None if plan.has_members else _command(page),
@@ -84,7 +82,7 @@ async def reset(page: Page) -> Response:
 
 
 def _encoded(offsets: Mapping[PartitionKey, int]) -> str:
-    return msgspec.json.encode([(*place, at) for place, at in offsets.items()]).decode()
+    return msgspec.json.encode([(*tp, at) for tp, at in offsets.items()]).decode()
 
 
 def _decoded(page: Page, field: str) -> dict[PartitionKey, int]:
@@ -105,7 +103,7 @@ async def _declare(
     topic_ids = await check_topics(page.cluster, page.name, new)
     page.forget_shown()
     page.concerns(topic_ids)
-    page.shows("running" if is_running else [(place, old.get(place)) for place in sorted(new)])
+    page.shows("running" if is_running else [(tp, old.get(tp)) for tp in sorted(new)])
 
 
 async def _plan(page: Page) -> Reset:
@@ -141,7 +139,7 @@ async def _execute(page: Page) -> Response | None:
         _decoded(page, "previewed"),
         await obstacle_to_reset(page.cluster, page.name) is not None,
     )
-    old = {place: each.offset for place, each in (await groups.committed(page.cluster, page.name)).items()}
+    old = {tp: each.offset for tp, each in (await groups.committed(page.cluster, page.name)).items()}
     await _declare(page, old, new, is_running=is_running)
     if is_running != ("previewed_from" in page.fields):
         raise OutdatedPreview(
@@ -152,7 +150,7 @@ async def _execute(page: Page) -> Response | None:
     if is_running:
         previewed = _decoded(page, "previewed_from")
         # A page can stay open while someone else rewinds the group. The coordinator checks only for forward progress.
-        if any(old.get(place, -1) < min(at, new.get(place, -1)) for place, at in previewed.items()):
+        if any(old.get(tp, -1) < min(at, new.get(tp, -1)) for tp, at in previewed.items()):
             raise OutdatedPreview(
                 "the group has moved back since the preview, so the reset would skip more records"
             )

@@ -105,7 +105,7 @@ ASKED_KEYS: Keys = {
     "members": lambda row: len(row.described.members) if row.described else None,
 }
 PARTITION_STATUS_KEYS: Keys = {
-    "partition": lambda each: each.place,
+    "partition": lambda each: each.tp,
     "committed": lambda each: each.progress.committed,
     "end": lambda each: each.progress.end,
     "lag": lambda each: each.lag,
@@ -192,7 +192,7 @@ async def show(page: Page) -> Response:
     leftovers = total.leftover_topics
 
     def is_explained(each: PartitionStatus) -> bool:
-        if each.is_overlooked or each.place[0] in leftovers:
+        if each.is_overlooked or each.tp[0] in leftovers:
             return False
         has_lost_records = bool(each.unread and each.unread.deleted)
         return each.is_marked or has_lost_records or bool(each.lag and not described.members)
@@ -201,9 +201,9 @@ async def show(page: Page) -> Response:
     held: dict[PartitionKey, Hold] = {}
     with suppress(TimeoutError):
         async with asyncio.timeout(HOLDS_SECONDS):
-            ends = {each.place: each.progress.end or 0 for each in behind}
+            ends = {each.tp: each.progress.end or 0 for each in behind}
             held = await holds(page.cluster, ends, unreadable=total.unreadable)
-    behind.sort(key=lambda each: each.place not in held)
+    behind.sort(key=lambda each: each.tp not in held)
     retries, expired_locks = await _retries(page) if described.kind == SHARE else ([], [])
     return page.render(
         "group.html",

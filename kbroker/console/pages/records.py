@@ -259,8 +259,8 @@ async def _wait_for_transactions(page: Page, selection: Selection) -> None:
     deadline, bounds = time.monotonic() + TRANSACTION_SECONDS, selection.reader.bounds
     while (held := selection.omissions().held) and time.monotonic() < deadline:
         await asyncio.sleep(TRANSACTION_POLL_SECONDS)
-        places = [(page.name, partition) for partition in held]
-        stables = await known_offsets(page.cluster, places, LATEST, isolation=READ_COMMITTED)
+        tps = [(page.name, partition) for partition in held]
+        stables = await known_offsets(page.cluster, tps, LATEST, isolation=READ_COMMITTED)
         for (_, partition), stable in stables.items():
             bounds[partition] = bounds[partition]._replace(stable=min(stable, bounds[partition].end))
 

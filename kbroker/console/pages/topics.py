@@ -112,16 +112,12 @@ async def _measured(page: Page, topics: Sequence[MetadataResponseTopic]) -> list
             topic.is_internal,
             len(parts),
             TOPIC_KEYS["replicas"](topic),
-            sum(max(ends[place] - starts[place], 0) for place in own)
-            if all(place in starts for place in own)
-            else None,
+            sum(max(ends[tp] - starts[tp], 0) for tp in own) if all(tp in starts for tp in own) else None,
             samples[name].disk_bytes,
             rates[name],
             sum(part.leader_id < 0 for part in parts),
             sum(len(part.isr_nodes) < len(part.replica_nodes) for part in parts),
-            sum(tiers[place].remote_bytes for place in own)
-            if own and all(place in tiers for place in own)
-            else None,
+            sum(tiers[tp].remote_bytes for tp in own) if own and all(tp in tiers for tp in own) else None,
         )
 
     return [row_of(topic) for topic in topics]
@@ -276,9 +272,9 @@ async def empty(page: Page) -> Response:
     name, topic = page.name, await page.topic()
     command, back = page.commands.of("topic delete-records", name, "--before", "end"), address("topics", name)
     await deletions.check_record_deletion(page.cluster, name)
-    places = [(name, part.partition_index) for part in topic.partitions]
-    ranges = await topics_and_configs.known_ranges(page.cluster, places)
-    if missing := sorted(index for _, index in set(places) - ranges.keys()):
+    tps = [(name, part.partition_index) for part in topic.partitions]
+    ranges = await topics_and_configs.known_ranges(page.cluster, tps)
+    if missing := sorted(index for _, index in set(tps) - ranges.keys()):
         words = f"no record was deleted: partition {missing[0]} of {name} has no reachable leader"
         raise Leaderless(f"{words}. Try again when the overview shows the partition as healthy")
     cuts = {index: offsets for (_, index), offsets in ranges.items()}
@@ -288,7 +284,7 @@ async def empty(page: Page) -> Response:
         return page.done(back, f"Emptied {name}.", command, partial(effects.is_empty, name))
     return page.confirm(
         question=f"Empty {name}?",
-        consequence=f"All records in its {counted(len(places), 'partition')} will be permanently deleted. It has about "
+        consequence=f"All records in its {counted(len(tps), 'partition')} will be permanently deleted. It has about "
         f"{counted(sum(map(len, cuts.values())), 'record')} now. The topic keeps its configs, and new records "
         "continue from its current end offsets.",
         warnings=await deletions.record_deletion_warnings(page.cluster, name, cuts),

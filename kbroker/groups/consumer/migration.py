@@ -93,7 +93,7 @@ def _stored(classic: ClassicGroup, env: GroupEnvironment) -> StoredGroup:
     targets: dict[str, Assignment] = {}
     old = [each for each in classic.each_member() if not each.is_new]
     assigned = {each.member_id: classic_formats.read_assignment(each.assignment, env.topics) for each in old}
-    taken = _places(assigned.values())
+    taken = _partitions_of(assigned.values())
     for each in old:
         # A classic member of a consumer group uses its first protocol. This member has been told the one that the classic
         # group selected, and names it in a SyncGroup that may still be on its way (KAFKA-21719).
@@ -102,7 +102,7 @@ def _stored(classic: ClassicGroup, env: GroupEnvironment) -> StoredGroup:
         # A cooperative member may still be revoking partitions that are no longer in its assignment, so it holds them
         # too.
         held = dict(assigned[each.member_id])
-        for topic_id, partition in _places([subscription.owned]) - taken:
+        for topic_id, partition in _partitions_of([subscription.owned]) - taken:
             held[topic_id] = held.get(topic_id, frozenset()) | {partition}
         current = Current(epoch, epoch, assigned=held_from(held, epoch))
         found[each.member_id] = Member(each.member_id, _profile(each, subscription, protocols), current)
@@ -122,12 +122,12 @@ def _hash_if_assigned(found: Iterable[Member], targets: dict[str, Assignment], t
     """
     names = frozenset[str]().union(*{each.profile.topics for each in found})
     counts = {shape.id: shape.partitions for shape in map(topics.get, names) if shape is not None}
-    held = _places(targets.values())
+    held = _partitions_of(targets.values())
     is_whole = len(held) == sum(counts.values()) and all(0 <= at < counts.get(id, 0) for id, at in held)
     return topics.hash_of(names) if is_whole else 0
 
 
-def _places(assignments: Iterable[Assignment]) -> set[tuple[bytes, int]]:
+def _partitions_of(assignments: Iterable[Assignment]) -> set[tuple[bytes, int]]:
     return {(topic_id, at) for each in assignments for topic_id, some in each.items() for at in some}
 
 

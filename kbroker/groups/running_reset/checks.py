@@ -45,13 +45,13 @@ def check(hosted: HostedGroup, request: ResetRunningGroupRequest) -> Verdict:
     if hosted.reset is not None and hosted.reset.is_in_progress:
         return Verdict(ResetState.BUSY, "", [], [])
     holder_of = holders(members)
-    places = [(each.topic, each.partition) for each in request.offsets]
-    others = sorted(_assigned(hosted, holder_of).difference(places))
-    uncommitted = [place for place, at in zip(others, _offsets(hosted, others, {}), strict=True) if at < 0]
+    tps = [(each.topic, each.partition) for each in request.offsets]
+    others = sorted(_assigned(hosted, holder_of).difference(tps))
+    uncommitted = [tp for tp, at in zip(others, _offsets(hosted, others, {}), strict=True) if at < 0]
     if not {(each.topic, each.partition) for each in request.never_written}.issuperset(uncommitted):
         return Verdict(ResetState.UNCOMMITTED, "", uncommitted, [])
     state, partitions = ResetState.READY, []
-    for each, old in zip(request.offsets, latest_offsets(hosted, places), strict=True):
+    for each, old in zip(request.offsets, latest_offsets(hosted, tps), strict=True):
         if each.previewed_offset <= each.offset < old:
             state = ResetState.PASSED
         partitions.append(
@@ -84,17 +84,17 @@ def why_unsupported(group: Group, members: list[Holding]) -> str:
     return ""
 
 
-def latest_offsets(hosted: HostedGroup, places: list[PartitionKey]) -> list[int]:
+def latest_offsets(hosted: HostedGroup, tps: list[PartitionKey]) -> list[int]:
     """Return the offset that a commit would now replace in each partition, or -1 for none."""
-    return _offsets(hosted, places, hosted.offsets.being_written())
+    return _offsets(hosted, tps, hosted.offsets.being_written())
 
 
 def _offsets(
-    hosted: HostedGroup, places: list[PartitionKey], pending: Mapping[PartitionKey, Offset]
+    hosted: HostedGroup, tps: list[PartitionKey], pending: Mapping[PartitionKey, Offset]
 ) -> list[int]:
     committed = hosted.offsets.committed
-    ids = {topic: hosted.shard.context.id_of(topic) for topic in {topic for topic, _ in places}}
-    found = ((pending.get(place) or committed.get(*place), ids[place[0]]) for place in places)
+    ids = {topic: hosted.shard.context.id_of(topic) for topic in {topic for topic, _ in tps}}
+    found = ((pending.get(tp) or committed.get(*tp), ids[tp[0]]) for tp in tps)
     return [
         -1 if at is None or is_of_other_topic(at.topic_id, topic_id) else max(at.offset, -1)
         for at, topic_id in found

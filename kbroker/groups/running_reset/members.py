@@ -40,7 +40,7 @@ def holdings(group: Group, topics: TopicCatalog) -> list[Holding]:
 
 def holders(members: Iterable[Holding]) -> dict[PartitionKey, ResetMember]:
     """Return the member that holds each assigned partition."""
-    return {place: member for member, partitions in members for place in partitions or ()}
+    return {tp: member for member, partitions in members for tp in partitions or ()}
 
 
 def _named(member_id: str, client: Member | Profile) -> ResetMember:

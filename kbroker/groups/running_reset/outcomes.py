@@ -82,17 +82,17 @@ class Outcomes:
         """Record the new offsets that an OffsetFetch returns to the member that holds their partitions."""
         hidden = fetched.unstable if fetcher.needs_stable else ()
         news = [
-            place
-            for place, offset in fetched.offsets.items()
-            if (each := self.partitions.get(place))
+            tp
+            for tp, offset in fetched.offsets.items()
+            if (each := self.partitions.get(tp))
             and not each.is_fetched
             and each.offset == offset.offset
-            and place not in hidden
+            and tp not in hidden
         ]
         if news:
             own = holders(each for each in self._members() if _has_sent(each.member, fetcher))
-            for place in own.keys() & news:
-                self.partitions[place].is_fetched = True
+            for tp in own.keys() & news:
+                self.partitions[tp].is_fetched = True
 
     def note_commit(self, commit: Commit) -> None:
         """Record a commit that follows the new offsets in the log. One in a transaction counts once that is committed."""

@@ -79,7 +79,7 @@ class RunningReset:
         self._context.queue.add(
             self._audit_lines(ErrorCode.NONE, "started", self._moves(self._never_written))
         )
-        to_zero = [place for place, each in self.outcomes.partitions.items() if each.offset == 0]
+        to_zero = [tp for tp, each in self.outcomes.partitions.items() if each.offset == 0]
         zeros = self._commit_zeros(self._never_written + to_zero)
         self._context.queue.add(as_long_as(lambda: self.is_in_progress, zeros))
 
@@ -94,12 +94,12 @@ class RunningReset:
 
     # -- Carrying out the reset
 
-    def _commit_zeros(self, places: list[PartitionKey]) -> Steps[None]:
+    def _commit_zeros(self, tps: list[PartitionKey]) -> Steps[None]:
         """Commit 0 in those of the partitions that have no offset, and then begin the revocation."""
-        for some in slices(places):
+        for some in slices(tps):
             yield len(some)
             offsets = zip(some, latest_offsets(self._hosted, some), strict=True)
-            writes = self._commit({place: 0 for place, offset in offsets if offset < 0})
+            writes = self._commit({tp: 0 for tp, offset in offsets if offset < 0})
             if error := (yield from _first_error(writes)):
                 why = f"offset 0 could not be committed in the partitions that have no offset ({error.name})"
                 return self._end(ResetState.CANCELLED, error, why)
@@ -135,7 +135,7 @@ class RunningReset:
         partitions = self.outcomes.partitions
         self.outcomes.note_write(latest_offsets(self._hosted, list(partitions)))
         self._is_submitted = True
-        writes = self._commit({place: each.offset for place, each in partitions.items()})
+        writes = self._commit({tp: each.offset for tp, each in partitions.items()})
         self._hand_back()
         self._context.queue.add(self._await_write(writes))
 
@@ -192,8 +192,8 @@ class RunningReset:
 
     def _moves(self, zeros: list[PartitionKey]) -> list[tuple[PartitionKey, int, int]]:
         """Return each partition with its old and new offset."""
-        moves = [(place, each.old_offset, each.offset) for place, each in self.outcomes.partitions.items()]
-        return moves + [(place, -1, 0) for place in zeros]
+        moves = [(tp, each.old_offset, each.offset) for tp, each in self.outcomes.partitions.items()]
+        return moves + [(tp, -1, 0) for tp in zeros]
 
     def _audit_lines(
         self, code: ErrorCode, stage: str, moves: list[tuple[PartitionKey, int, int]]

@@ -351,7 +351,7 @@ class ResetState(StrEnum):
     UNKNOWN = "unknown"  # this coordinator has no reset with the id
 
 
-class ResetPlace(Struct):
+class ResetTopicPartition(Struct):
     topic: str = string()
     partition: int = int32()
 
@@ -371,7 +371,7 @@ class ResetRunningGroupRequest(Message, key=27508, valid="0", flexible=0):
     reset_id: bytes = uuid()  # chosen by the client
     offsets: list[ResetOffset] = array(ResetOffset)
     # Other partitions that never held a record. Those that are assigned and have no committed offset get offset 0.
-    never_written: list[ResetPlace] = array(ResetPlace)
+    never_written: list[ResetTopicPartition] = array(ResetTopicPartition)
 
 
 class ResetMember(Struct):
@@ -406,7 +406,7 @@ class ResetRunningGroupResponse(Message, key=27508, valid="0", flexible=0):
     state: str = string()  # a `ResetState`
     reason: str = string()  # explains UNSUPPORTED, CANCELLED and UNCONFIRMED
     # The assigned partitions outside the reset that have no committed offset. Empty once the reset has started.
-    uncommitted: list[ResetPlace] = array(ResetPlace)
+    uncommitted: list[ResetTopicPartition] = array(ResetTopicPartition)
     partitions: list[ResetPartition] = array(ResetPartition)
 
 

@@ -64,12 +64,12 @@ def _replace_commits(
     services: Services, request: ReplaceOffsetsRequest, *, is_deletion: bool
 ) -> Steps[ErrorCode]:
     """Compare and replace a group's committed offsets. This does not yield between the two steps, so they are atomic."""
-    group, places = request.group_id, [(each.topic, each.partition) for each in request.offsets]
-    found = services.groups.fetch(group, places)
+    group, tps = request.group_id, [(each.topic, each.partition) for each in request.offsets]
+    found = services.groups.fetch(group, tps)
     if found.error:
         raise KafkaError(found.error)
     _check_copies(services, request.offsets)
-    if services.groups.is_committing(group, frozenset(places)):
+    if services.groups.is_committing(group, frozenset(tps)):
         raise _outdated("another commit is in progress")
     for each in request.offsets:
         at = found.offsets.get((each.topic, each.partition))
@@ -82,14 +82,14 @@ def _replace_commits(
             raise KafkaError(ErrorCode.OFFSET_METADATA_TOO_LARGE)
     if is_deletion:
         deleted: Awaited[DeleteOffsetsResult] = Awaited()
-        services.groups.delete_offsets(group, DeleteOffsets(deleted, tuple(places)))
+        services.groups.delete_offsets(group, DeleteOffsets(deleted, tuple(tps)))
         result = yield from deleted
         error = max([result.error, *result.partitions])
         return ErrorCode.NONE if error is ErrorCode.GROUP_ID_NOT_FOUND else error
     now_ms, topics = services.clock.wall_ms(), services.cluster.state.topics
     offsets = tuple(
-        (*place, Offset(each.offset, -1, each.metadata, now_ms, KEPT_AS_USUAL, topics[each.topic].id.bytes))
-        for place, each in zip(places, request.offsets, strict=True)
+        (*tp, Offset(each.offset, -1, each.metadata, now_ms, KEPT_AS_USUAL, topics[each.topic].id.bytes))
+        for tp, each in zip(tps, request.offsets, strict=True)
     )
     committed: Awaited[CommitResult] = Awaited()
     services.groups.commit(group, Commit(committed, -1, "", None, offsets))

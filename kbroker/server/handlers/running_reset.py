@@ -13,10 +13,10 @@ from kbroker.observe import stderr
 from kbroker.protocol.messages.own import (
     RESET_PARTITIONS_MAX,
     ResetAction,
-    ResetPlace,
     ResetRunningGroupRequest,
     ResetRunningGroupResponse,
     ResetState,
+    ResetTopicPartition,
 )
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import Resource
@@ -100,7 +100,7 @@ def _respond(
         return ResetRunningGroupResponse(
             state=verdict.state.value,
             reason=verdict.reason,
-            uncommitted=[ResetPlace(topic=topic, partition=at) for topic, at in verdict.uncommitted],
+            uncommitted=[ResetTopicPartition(topic=topic, partition=at) for topic, at in verdict.uncommitted],
             partitions=verdict.partitions,
         )
     if call.access is not None and not stderr.has_room():

@@ -111,20 +111,24 @@ class LetterTopics:
             whole = RecordBatch(memoryview(batch))
             batch = bytes((yield in_thread(self._threads, recompress, whole, compression.GZIP)))
         index = source_partition % len(topic.partitions)
-        view, place = self._partitions.view_of(topic.id.bytes, index), f"{topic.name}-{index}"
+        view, partition_name = self._partitions.view_of(topic.id.bytes, index), f"{topic.name}-{index}"
         if view is None or view.leader == NO_BROKER:
-            raise Obstacle(Reason.UNAVAILABLE, f"{place} has no leader. Check `kbroker cluster status`")
+            raise Obstacle(
+                Reason.UNAVAILABLE, f"{partition_name} has no leader. Check `kbroker cluster status`"
+            )
         request = AppendRequest(topic.id.bytes, index, batch)
         answer: AppendAnswer | None = yield lambda resume: self._calls.call(
             view.leader, APPEND_LETTERS, request, lambda told: resume(told, None)
         )
         if answer is None:
-            why = f"broker {view.leader}, the leader of {place}, is not responding. Check `kbroker cluster status`"
+            why = f"broker {view.leader}, the leader of {partition_name}, is not responding. Check `kbroker cluster status`"
             raise Obstacle(Reason.UNAVAILABLE, why)
         if fix := _REFUSALS.get(answer.error):
-            raise Obstacle(Reason.REFUSED, f"{place} rejected the dead letter ({answer.message}). {fix}")
+            raise Obstacle(
+                Reason.REFUSED, f"{partition_name} rejected the dead letter ({answer.message}). {fix}"
+            )
         if answer.error:
-            why = f"{place} is not accepting writes ({answer.error.name}). Check `kbroker cluster status`"
+            why = f"{partition_name} is not accepting writes ({answer.error.name}). Check `kbroker cluster status`"
             raise Obstacle(Reason.UNAVAILABLE, why)
 
     # -- Methods that run on the leader of a dead-letter topic's partition

@@ -447,10 +447,10 @@ def test_a_failed_run_aborts_its_transaction_and_its_jobs_can_fail_and_be_sent_a
 def test_of_two_equal_jobs_the_one_that_an_interrupted_run_has_not_written_is_sent(
     queue_of, cli, resend, monkeypatch, second_partition
 ):
-    async def write_only_the_first(self, place, jobs, append=run.Run._append_jobs):
-        if place[1]:
+    async def write_only_the_first(self, tp, jobs, append=run.Run._append_jobs):
+        if tp[1]:
             return {}
-        await append(self, place, jobs[:1])
+        await append(self, tp, jobs[:1])
         raise Disconnected("the broker has left")
 
     queue = queue_of(partitions=2)
@@ -469,10 +469,10 @@ def test_of_two_equal_jobs_the_one_that_an_interrupted_run_has_not_written_is_se
 def test_the_records_of_other_producers_are_not_taken_for_those_of_an_interrupted_run(
     queue, cli, resend, monkeypatch, epoch
 ):
-    async def write_after_another_producer(self, place, jobs, append=run.Run._append_jobs):
+    async def write_after_another_producer(self, tp, jobs, append=run.Run._append_jobs):
         batch = build_batch([record(b"b")], producer_id=1 << 40, producer_epoch=epoch, base_sequence=0)
         assert [0] == error_codes(queue.producer.ask(produce_request(queue.name, batch), 9))
-        await append(self, place, jobs[:1])
+        await append(self, tp, jobs[:1])
         raise Disconnected("the broker has left")
 
     queue.fail(b"a", b"b")

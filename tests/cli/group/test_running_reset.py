@@ -72,8 +72,8 @@ class Application:
     def _run(self):
         self.consumer.subscribe(
             [self.name],
-            on_assign=lambda _, places: self.on_assign(places),
-            on_revoke=lambda _, places: self.on_revoke(places),
+            on_assign=lambda _, tps: self.on_assign(tps),
+            on_revoke=lambda _, tps: self.on_revoke(tps),
         )
         while not self._is_over.is_set():
             if self._to_commit:
@@ -87,8 +87,8 @@ class Application:
 
     def commit(self, offsets):
         """Commit offsets by partition number, from a callback."""
-        places = [TopicPartition(self.name, partition, offset) for partition, offset in offsets.items()]
-        self.consumer.commit(offsets=places, asynchronous=False)
+        tps = [TopicPartition(self.name, partition, offset) for partition, offset in offsets.items()]
+        self.consumer.commit(offsets=tps, asynchronous=False)
 
     def commit_between_polls(self, offsets):
         """Commit from the test's thread, which must not use the consumer while another thread polls."""
@@ -299,8 +299,8 @@ def test_a_forward_move_that_the_group_passes_before_the_start_is_not_made(broke
 
 def test_a_forward_move_that_the_group_passes_after_the_start_reports_the_repeats(broker, start, reset):
     application = start({0: 2, 1: 5})
-    application.on_revoke = lambda places: (
-        any(each.partition == 0 for each in places) and application.commit({0: 5})
+    application.on_revoke = lambda tps: (
+        any(each.partition == 0 for each in tps) and application.commit({0: 5})
     )
 
     done = reset(application, 3, "--running", "--execute")
@@ -324,9 +324,9 @@ def test_a_commit_below_the_new_offset_fails_the_command_and_names_the_consumer(
 def test_a_consumer_that_does_not_fetch_the_new_offset_is_named(start, reset, monkeypatch):
     application, has_partition = start({0: 2, 1: 5}), threading.Event()
 
-    def keep_own_positions(places):
-        application.consumer.assign([TopicPartition(each.topic, each.partition, 5) for each in places])
-        if any(each.partition == 0 for each in places):
+    def keep_own_positions(tps):
+        application.consumer.assign([TopicPartition(each.topic, each.partition, 5) for each in tps])
+        if any(each.partition == 0 for each in tps):
             has_partition.set()
 
     async def outcome_of(cluster, started):
@@ -363,7 +363,7 @@ def test_a_transaction_that_holds_the_consumer_back_is_named_as_the_cause(
         monkeypatch.setattr(reset_outcomes, "FETCH_SECONDS", 0 if is_hopeless else LIMIT_S)
         return await reset_outcomes.outcome_of(cluster, started)
 
-    application.on_assign = lambda places: any(each.partition == 0 for each in places) and has_partition.set()
+    application.on_assign = lambda tps: any(each.partition == 0 for each in tps) and has_partition.set()
     monkeypatch.setattr(running_reset, "outcome_of", outcome_of)
 
     [row] = reset(application, 3, "--running", "--execute", "-o", "json", code=code).json["offsets"]

@@ -10,7 +10,7 @@ from kbroker.cli.records.formats import parse_format
 from kbroker.protocol.record import Record
 from tests.cli.conftest import on_terminal
 
-PLACE = ("orders", 3)
+TP = ("orders", 3)
 FULL = Record(7, 1_700_000_000_000, b"k1", b"v1", (("a", b"1"), ("b", None), ("c", b"")))
 EMPTY = Record(8, 5, b"", b"", ())
 NOTHING = Record(9, 6, None, None, ())
@@ -20,7 +20,7 @@ BYTES = Record(10, 7, b"\xff\x00", b"\xfe\x01", (("x", b"1"), ("x", b"2,3")))
 def printed(form, *records):
     parts = parse_format(form)
     return b"".join(
-        part if isinstance(part, bytes) else part(PLACE, record) for record in records for part in parts
+        part if isinstance(part, bytes) else part(TP, record) for record in records for part in parts
     )
 
 

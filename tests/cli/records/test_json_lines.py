@@ -29,19 +29,19 @@ def test_json_lines_go_in_and_come_out_the_same(cli, broker, topic):
     cli("produce", copy, "-i", "json", "--allow-expired", stdin=first.out.encode())
     second = cli("consume", copy, "-e", "-o", "json")
 
-    place = {"topic": topic, "partition": 1}
+    partition_fields = {"topic": topic, "partition": 1}
     assert [
         {
-            **place,
+            **partition_fields,
             "offset": 0,
             "timestamp": 4,
             "key": "k",
             "value": '{"a": [1, 2]}',
             "headers": {"h": "1", "n": None},
         },
-        {**place, "offset": 1, "timestamp": 5, "key_base64": "/w==", "value": None},
+        {**partition_fields, "offset": 1, "timestamp": 5, "key_base64": "/w==", "value": None},
         {
-            **place,
+            **partition_fields,
             "offset": 2,
             "timestamp": 6,
             "key": None,

@@ -28,11 +28,11 @@ COUNTS = st.dictionaries(st.sampled_from("abc"), st.integers(0, 7))
 def test_every_partition_goes_to_one_member_that_wants_it(wanted, counts):
     given_out = membership.by_range(wanted, counts)
 
-    places = [place for places in given_out.values() for place in places]
-    assert len(places) == len(set(places))
+    tps = [tp for tps in given_out.values() for tp in tps]
+    assert len(tps) == len(set(tps))
     asked = {topic for topics in wanted.values() for topic in topics}
-    assert {(topic, part) for topic in asked for part in range(counts.get(topic, 0))} == set(places)
-    assert all(topic in wanted[member] for member, places in given_out.items() for topic, _ in places)
+    assert {(topic, part) for topic in asked for part in range(counts.get(topic, 0))} == set(tps)
+    assert all(topic in wanted[member] for member, tps in given_out.items() for topic, _ in tps)
 
 
 @given(TOPICS)
@@ -48,8 +48,8 @@ def test_a_newer_subscription_is_read_too():
 
 
 @given(st.lists(st.tuples(st.sampled_from(["t", "u"]), st.integers(0, 9)), unique=True))
-def test_an_assignment_is_read_as_it_was_written(places):
-    assert sorted(places) == sorted(membership.parse_assignment(membership.assignment(places)))
+def test_an_assignment_is_read_as_it_was_written(tps):
+    assert sorted(tps) == sorted(membership.parse_assignment(membership.assignment(tps)))
 
 
 @given(st.binary(max_size=60))

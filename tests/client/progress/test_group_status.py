@@ -94,7 +94,7 @@ async def test_a_poison_record_makes_one_partition_behind_and_after_a_minute_stu
 
     assert ["behind", "behind", "stuck"] == await statuses(look, 0, 59, 60)
     found = await look(62)
-    assert [((name, 1), 1)] == [(each.place, each.unread.offset) for each in found.marked]
+    assert [((name, 1), 1)] == [(each.tp, each.unread.offset) for each in found.marked]
     assert found.age_ms >= 300_000
 
     member.commit_all({(name, 1): 2})
@@ -299,7 +299,7 @@ async def test_a_read_that_waits_leaves_time_for_the_next_one():
 
             [found] = (await group_statuses_of(cluster, lags.found.values(), budget=Budget(4, 10))).values()
 
-    assert [("fast", 0)] == [each.place for each in found.marked]
+    assert [("fast", 0)] == [each.tp for each in found.marked]
 
 
 async def test_a_read_that_never_returns_leaves_the_status_unknown_and_holds_up_no_later_request():

@@ -41,8 +41,8 @@ class Coordinator:
             raise response
         return response
 
-    async def committed(self, group, places):
-        return {place: SimpleNamespace(offset=at) for place, at in self.offsets.items() if at is not None}
+    async def committed(self, group, tps):
+        return {tp: SimpleNamespace(offset=at) for tp, at in self.offsets.items() if at is not None}
 
     def poll(self, response):
         self.responses.append(response)
@@ -186,7 +186,7 @@ def test_a_refusal_is_raised_unless_a_lost_response_may_have_hidden_the_start(co
         coordinator.responses = [response(ResetState.READY), *responses]
         return asyncio.run(running_resets.start_running_reset(coordinator, "g", {}, {GOOD: NEW}))
 
-    refusal = response(state, uncommitted=[own.ResetPlace(topic="u", partition=0)])
+    refusal = response(state, uncommitted=[own.ResetTopicPartition(topic="u", partition=0)])
 
     with pytest.raises(ClientError):
         start(refusal)
@@ -196,12 +196,12 @@ def test_a_refusal_is_raised_unless_a_lost_response_may_have_hidden_the_start(co
 def test_a_start_claims_only_the_partitions_that_are_still_without_records(coordinator, monkeypatch):
     ends = {("t", 1): 1, ("u", 1): 0}
 
-    async def offsets_of(cluster, places, position):
+    async def offsets_of(cluster, tps, position):
         assert END == position
         return ends
 
     monkeypatch.setattr(running_resets, "offsets_of", offsets_of)
-    uncommitted = [own.ResetPlace(topic=topic, partition=at) for topic, at in ends]
+    uncommitted = [own.ResetTopicPartition(topic=topic, partition=at) for topic, at in ends]
     coordinator.responses = [response("uncommitted", uncommitted=uncommitted)] * 2
 
     with pytest.raises(running_resets.OutdatedPreview, match="no committed offset in t:1, so"):

@@ -13,10 +13,10 @@ from kbroker.replication.partition import Partition
 from tests.sim.checks.replicas import ReplicaCheck
 from tests.sim.world.scheduler import require
 
-Places = frozenset[tuple[bytes, int]]  # topic id and partition
+Partitions = frozenset[tuple[bytes, int]]  # topic id and partition
 
 
-def places_of(topics: list) -> Places:
+def partitions_of(topics: list) -> Partitions:
     return frozenset((bytes(each.topic_id), at) for each in topics for at in each.partitions)
 
 
@@ -24,11 +24,13 @@ class HolderCheck:
     """After each committed batch a partition has one holder, and a member is told only assignments that are committed."""
 
     def __init__(self, replicas: ReplicaCheck) -> None:
-        self._held: dict[str, dict[str, Places]] = defaultdict(dict)  # by group and member, with revoked ones
-        self._assignments: set[tuple[str, str, int, Places]] = set()
+        self._held: dict[str, dict[str, Partitions]] = defaultdict(
+            dict
+        )  # by group and member, with revoked ones
+        self._assignments: set[tuple[str, str, int, Partitions]] = set()
         replicas.on_commit.append(self._committed)
 
-    def check_told(self, group: str, member: str, epoch: int, assigned: Places) -> None:
+    def check_told(self, group: str, member: str, epoch: int, assigned: Partitions) -> None:
         require(
             (group, member, epoch, assigned) in self._assignments,
             f"assignment before its commit: {member} of {group} at epoch {epoch}",
@@ -41,7 +43,7 @@ class HolderCheck:
             if int.from_bytes(record.key[:2], "big") == m.CURRENT:
                 self._apply(record.key, record.value)
         for group, members in self._held.items():
-            held = [place for places in members.values() for place in places]
+            held = [tp for tps in members.values() for tp in tps]
             require(len(held) == len(set(held)), f"two owners: in {group} at {batch.base_offset}: {members}")
 
     def _apply(self, key: bytes, value: bytes | None) -> None:
@@ -50,8 +52,8 @@ class HolderCheck:
             self._held[named.group_id].pop(named.member_id, None)
             return
         _, current = decoded(m.TYPES, key, value)
-        assigned = places_of(current.assigned_partitions)
-        self._held[named.group_id][named.member_id] = assigned | places_of(
+        assigned = partitions_of(current.assigned_partitions)
+        self._held[named.group_id][named.member_id] = assigned | partitions_of(
             current.partitions_pending_revocation
         )
         self._assignments.add((named.group_id, named.member_id, current.member_epoch, assigned))

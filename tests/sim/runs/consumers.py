@@ -7,7 +7,7 @@ import itertools
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import consumer_groups as cg
-from tests.sim.checks.holders import Places, places_of
+from tests.sim.checks.holders import Partitions, partitions_of
 from tests.sim.client import checked
 from tests.sim.runs.stage import Stage, Workload
 
@@ -35,7 +35,7 @@ class Consumer(Workload):
 
     def _restart(self) -> None:
         self._id, self._epoch = next(self._ids), 0
-        self._assigned = self._owned = Places()
+        self._assigned = self._owned = Partitions()
 
     async def step(self) -> None:
         chance = self.random.random()
@@ -74,7 +74,7 @@ class Consumer(Workload):
             if error.code not in JOIN_AGAIN:
                 raise
             return self._restart()
-        assigned = places_of(answer.assignment.topic_partitions)
+        assigned = partitions_of(answer.assignment.topic_partitions)
         self.stage.holders.check_told(self.group, self._id, answer.member_epoch, assigned)
         self.stage.counts["partitions assigned by a coordinator"] += len(assigned - self._assigned)
         self._epoch, self._assigned, self._owned = answer.member_epoch, assigned, self._owned | assigned

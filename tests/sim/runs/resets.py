@@ -19,10 +19,10 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.own import (
     ResetAction,
     ResetOffset,
-    ResetPlace,
     ResetRunningGroupRequest,
     ResetRunningGroupResponse,
     ResetState,
+    ResetTopicPartition,
 )
 from tests.sim.checks.deliveries import Deliveries, Move
 from tests.sim.runs.pollers import (
@@ -175,7 +175,11 @@ class Resets(Workload):
         if preview is None:
             return False
         uncommitted = [each.partition for each in preview.uncommitted]
-        empty = [ResetPlace(topic=TOPIC, partition=each) for each in uncommitted if not deliveries.end(each)]
+        empty = [
+            ResetTopicPartition(topic=TOPIC, partition=each)
+            for each in uncommitted
+            if not deliveries.end(each)
+        ]
         targets |= {
             each: 0 for each in uncommitted if deliveries.end(each)
         }  # as with `--uncommitted beginning`
