@@ -118,7 +118,7 @@ def _operations(value: Value, kinds: set[Resource]) -> dict[Resource, list[Opera
     would never apply.
     """
     given = dict.fromkeys(
-        OPERATIONS[Value(word, each.place).choice("operation", OPERATIONS)]
+        OPERATIONS[Value(word, each.value_path).choice("operation", OPERATIONS)]
         for each in _some(value)
         for word in dict.fromkeys(each.text().replace(",", " ").split())
     )

@@ -7,7 +7,7 @@ file combines these features.
 
 from __future__ import annotations
 
-from kbroker.provisioning.definitions import Place, WrongDefinition
+from kbroker.provisioning.definitions import ValuePath, WrongDefinition
 
 # Twice the maximum file size, which is enough for 20,000 schemas of 6 KB.
 EXPANDED_BYTES_MAX = 128 << 20
@@ -19,7 +19,7 @@ class Budget:
     def __init__(self, spent_bytes: int = 0) -> None:
         self.spent_bytes = spent_bytes
 
-    def spend(self, size_bytes: int, at: Place | int | str | None = None) -> None:
+    def spend(self, size_bytes: int, at: ValuePath | int | str | None = None) -> None:
         """Charge `size_bytes` to the budget. Raises WrongDefinition at the location `at` if the limit is exceeded."""
         self.spent_bytes += size_bytes
         if self.spent_bytes > EXPANDED_BYTES_MAX:

@@ -26,13 +26,13 @@ LIMITS = {
 }
 
 # The keys and indexes that lead from the top of a file to a value.
-Place = tuple[str | int, ...]
+ValuePath = tuple[str | int, ...]
 
 
 class WrongDefinition(Exception):
-    """An error in a definitions file. `at` locates it by a `Place`, a line number or an entry's label."""
+    """An error in a definitions file. `at` locates it by a `ValuePath`, a line number or an entry's label."""
 
-    def __init__(self, message: str, at: Place | int | str | None = None) -> None:
+    def __init__(self, message: str, at: ValuePath | int | str | None = None) -> None:
         super().__init__(message)
         self.at = at
 
@@ -167,7 +167,7 @@ class Definitions:
     # The sections that are present in the file, including empty ones. Only these sections are pruned.
     sections: frozenset[str] = field(default=frozenset(), compare=False)
     # The location of each entry in the file, by the entry's label (see `label_of`).
-    places: Mapping[str, Place] = field(default_factory=dict, compare=False)
+    value_paths: Mapping[str, ValuePath] = field(default_factory=dict, compare=False)
 
     def claims(self, name: str) -> bool:
         """Return whether `name` starts with one of the file's `prefixes`, which means that the file manages it."""

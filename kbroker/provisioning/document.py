@@ -23,7 +23,7 @@ import yaml
 from kbroker import nesting
 from kbroker.config.text import decode_text
 from kbroker.provisioning.budget import Budget
-from kbroker.provisioning.definitions import Place, WrongDefinition
+from kbroker.provisioning.definitions import ValuePath, WrongDefinition
 from kbroker.provisioning.values import BLANK
 
 # The maximum nesting depth. A valid file needs only five levels.
@@ -74,15 +74,15 @@ class Document:
                 "it is empty. Declare topics in it, or check that `kbroker export` has succeeded"
             )
 
-    def line_of(self, place: Place) -> int | None:
-        """Return the line number of the value at `place`, or of the closest enclosing value whose line is known."""
+    def line_of(self, value_path: ValuePath) -> int | None:
+        """Return the line number of the value at `value_path`, or of the closest enclosing value whose line is known."""
         line, value = None, self.root
         with suppress(WrongDefinition, LookupError, AttributeError):
             # The json module reports no line numbers, so parse the text again as YAML. First replace tabs and surrogate
             # escapes, which the YAML parser can reject.
             if self._is_json:
                 value = _from_yaml(re.sub(r"\\u[dD]", r"\\u0", self._text.replace("\t", " ")), Budget())
-            for step in place:
+            for step in value_path:
                 line, value = value.lines[step], value[step]
         return line
 

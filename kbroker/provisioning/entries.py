@@ -24,11 +24,11 @@ from kbroker.provisioning.definitions import (
     Entry,
     Group,
     Import,
-    Place,
     Quota,
     Subject,
     Topic,
     User,
+    ValuePath,
     WrongDefinition,
     label_of,
 )
@@ -87,7 +87,7 @@ def definitions_in(root: Any, budget: Budget, first: Definitions | None = None) 
         prefixes=tuple(map(prefix_in, Value(root.get("prefixes"), ("prefixes",)).items())),
         principals=_principals(Value(root["principals"], ("principals",))) if "principals" in root else None,
         sections=frozenset(root.keys() & SECTIONS),
-        places=file.places,
+        value_paths=file.value_paths,
     )
 
 
@@ -96,7 +96,7 @@ class _Sections:
 
     def __init__(self, root: Mapping[str, Any], budget: Budget, *, has_prefixes: bool) -> None:
         self._root, self._budget, self._has_prefixes = root, budget, has_prefixes
-        self.places: dict[str, Place] = {}
+        self.value_paths: dict[str, ValuePath] = {}
 
     def read(
         self,
@@ -126,8 +126,8 @@ class _Sections:
                             f"the section has more than {ENTRIES_MAX:,} entries. Split the file"
                         )
                     entries.append(entry)
-                    self._budget.spend(len(label := label_of(entry)), value.place)
-                    self.places.setdefault(label, value.place)
+                    self._budget.spend(len(label := label_of(entry)), value.value_path)
+                    self.value_paths.setdefault(label, value.value_path)
             except WrongDefinition as error:
                 raise WrongDefinition(
                     f'entry {number} of "{section}"{_named(value)}: {error}', error.at
@@ -215,9 +215,9 @@ def _configs(value: Value, options: Mapping[str, Option]) -> dict[str, str]:
     """Return configs in the form that brokers expect, converting units, YAML lists, and booleans such as `yes`."""
     configs = {}
     for name, each in value.mapping().items():
-        option = options.get(Value(name, each.place).text())
+        option = options.get(Value(name, each.value_path).text())
         if isinstance(each.raw, list):
-            configs[name] = Value(",".join(part.text() for part in each.items()), each.place).text(
+            configs[name] = Value(",".join(part.text() for part in each.items()), each.value_path).text(
                 may_be_empty=True
             )
         elif option is None:
@@ -234,7 +234,7 @@ def _configs(value: Value, options: Mapping[str, Option]) -> dict[str, str]:
 def _quota(value: Value) -> Quota:
     fields = value.fields(FIELDS["quotas"], "entity", "limits")
     entity = {
-        Value(kind, name.place).text(): None if name.raw is None else name.text()
+        Value(kind, name.value_path).text(): None if name.raw is None else name.text()
         for kind, name in fields["entity"].mapping().items()
     }
     if not entity:
@@ -242,7 +242,8 @@ def _quota(value: Value) -> Quota:
             "`entity` is empty. Use {user: NAME}, {client-id: NAME} or {ip: ADDRESS}"
         )
     limits = {
-        Value(key, each.place).text(): _limit(key, each) for key, each in fields["limits"].mapping().items()
+        Value(key, each.value_path).text(): _limit(key, each)
+        for key, each in fields["limits"].mapping().items()
     }
     return Quota(entity, limits)
 

@@ -24,7 +24,7 @@ from kbroker.config.text import FileTooLarge, read_small
 from kbroker.errors import StartError
 from kbroker.provisioning.budget import Budget
 from kbroker.provisioning.changes import NAMES_MAX
-from kbroker.provisioning.definitions import Definitions, Place, Subject, User, WrongDefinition
+from kbroker.provisioning.definitions import Definitions, Subject, User, ValuePath, WrongDefinition
 from kbroker.provisioning.document import Document
 from kbroker.provisioning.entries import definitions_in, referenced_first
 from kbroker.provisioning.merging import Merger
@@ -71,10 +71,10 @@ class _File:
         try:
             yield
         except WrongDefinition as error:
-            at = self.definitions.places[error.at] if isinstance(error.at, str) else error.at
+            at = self.definitions.value_paths[error.at] if isinstance(error.at, str) else error.at
             raise WrongDefinition(_at(self.position_of(at), error)) from None
 
-    def position_of(self, at: Place | int | None) -> str:
+    def position_of(self, at: ValuePath | int | None) -> str:
         """Return "NAME: line N" for a location in this file, omitting the parts that are unknown."""
         line = self._document and self._document.line_of(at) if isinstance(at, tuple) else at
         return ": ".join(filter(None, [self._name, f"line {line}" if line else ""]))
@@ -156,9 +156,9 @@ class Files:
             yield
         except WrongDefinition as error:
             positions = [
-                file.position_of(file.definitions.places[error.at])
+                file.position_of(file.definitions.value_paths[error.at])
                 for file in self._files
-                if isinstance(error.at, str) and error.at in file.definitions.places
+                if isinstance(error.at, str) and error.at in file.definitions.value_paths
             ]
             raise WrongDefinition(_at(" and ".join(positions), error)) from None
 

@@ -77,13 +77,13 @@ class Merger:
                 raise WrongDefinition(
                     f"{subject} has no schema text, and no preceding file defines it. Correct the name, or "
                     "add `file` or `schema`",
-                    later.places[str(subject)],
+                    later.value_paths[str(subject)],
                 )
         for topic in later.topics:
             if (first := self._topics.get(topic.key, topic)).name != topic.name:
                 raise WrongDefinition(
                     f"{topic} collides with {first}, which is defined in a preceding file. Correct the name",
-                    later.places[str(topic)],
+                    later.value_paths[str(topic)],
                 )
 
 

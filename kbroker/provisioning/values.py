@@ -9,7 +9,7 @@ from typing import Any
 from kbroker.config.groups import GROUP_OPTIONS
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.protocol.wire import STRING_BYTES_MAX
-from kbroker.provisioning.definitions import ENTITY_TYPES, LIMITS, Place, WrongDefinition
+from kbroker.provisioning.definitions import ENTITY_TYPES, LIMITS, ValuePath, WrongDefinition
 from kbroker.text.spelling import did_you_mean
 
 FLAGS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
@@ -40,19 +40,19 @@ def hint_for_indentation(name: str, known: Collection[str]) -> str:
 class Value:
     """A parsed mapping, list, string or None. A failed conversion raises WrongDefinition with the value's location."""
 
-    __slots__ = ("place", "raw")
+    __slots__ = ("raw", "value_path")
 
-    def __init__(self, raw: Any, place: Place = ()) -> None:
-        self.raw, self.place = raw, place
+    def __init__(self, raw: Any, value_path: ValuePath = ()) -> None:
+        self.raw, self.value_path = raw, value_path
 
     @property
     def key(self) -> str:
         """The nearest mapping key above this value, which error messages use as the value's name."""
-        return next((step for step in reversed(self.place) if isinstance(step, str)), "the file")
+        return next((step for step in reversed(self.value_path) if isinstance(step, str)), "the file")
 
     def wrong(self, message: str) -> WrongDefinition:
         """Return a WrongDefinition that points at this value."""
-        return WrongDefinition(message, self.place)
+        return WrongDefinition(message, self.value_path)
 
     def fields(self, known: Collection[str], *required: str) -> dict[str, Value]:
         """Return a mapping's fields by name. Rejects a field that is not `known`, and a missing `required` field."""
@@ -82,7 +82,7 @@ class Value:
             raise self.wrong(
                 f"`{self.key}` must be a mapping. Write NAME: VALUE for each entry, without a dash or ="
             )
-        return {key: Value(raw, (*self.place, key)) for key, raw in self.raw.items()}
+        return {key: Value(raw, (*self.value_path, key)) for key, raw in self.raw.items()}
 
     def items(self) -> Iterator[Value]:
         """Yield the items of a list. A single string is treated as a list with one item."""
@@ -92,7 +92,7 @@ class Value:
                 "and ]"
             )
         if isinstance(self.raw, list):
-            yield from (Value(raw, (*self.place, index)) for index, raw in enumerate(self.raw))
+            yield from (Value(raw, (*self.value_path, index)) for index, raw in enumerate(self.raw))
         elif self.raw:
             yield self
 

@@ -35,7 +35,7 @@ from kbroker.registry.records import (
 
 K = TypeVar("K")
 P = TypeVar("P")
-Place = tuple[str, int]  # a subject and a version
+SubjectVersion = tuple[str, int]
 
 
 class State:
@@ -44,8 +44,8 @@ class State:
     def __init__(self) -> None:
         self.highest_id = 0  # ids up to this one are never assigned again
         self._subjects: dict[str, dict[int, Version]] = {}
-        self._by_id: dict[int, dict[Place, Version]] = {}
-        self._by_guid: dict[str, dict[Place, Version]] = {}
+        self._by_id: dict[int, dict[SubjectVersion, Version]] = {}
+        self._by_guid: dict[str, dict[SubjectVersion, Version]] = {}
         self._documents: dict[Key, Document] = {}  # the values of all keys other than SCHEMA keys
         self._past_settings: set[tuple[Key, bytes]] = set()  # each value that a config or a mode has had
         # The raw bytes of each key, where another registry encoded it differently than kbroker does.
@@ -99,16 +99,16 @@ class State:
                     self._remove(Key(SCHEMA, version.subject, version.number))
 
     def _put(self, version: Version) -> None:
-        place = (version.subject, version.number)
-        former = self.find(*place)
+        subject_version = (version.subject, version.number)
+        former = self.find(*subject_version)
         # Replace a version in place if only its deleted flag changes, because the order of an id's versions decides
         # which schema the id resolves to.
         if former is not None and former._replace(is_deleted=version.is_deleted) != version:
-            self._remove(Key(SCHEMA, *place))
+            self._remove(Key(SCHEMA, *subject_version))
         self._subjects.setdefault(version.subject, {})[version.number] = version
-        self._by_id.setdefault(version.id, {})[place] = version
+        self._by_id.setdefault(version.id, {})[subject_version] = version
         for guid in (version.guid, *version.other_guids):
-            self._by_guid.setdefault(guid, {})[place] = version
+            self._by_guid.setdefault(guid, {})[subject_version] = version
         self.highest_id = max(self.highest_id, version.id)
 
     def _remove(self, key: Key) -> None:
@@ -208,13 +208,13 @@ class State:
         """Whether lost records may have had ids above `highest_id`."""
         return "id" not in self._documents.get(ID_FLOOR, {"id": 0})
 
-    def referrers(self, places: set[Place], *, deleted: bool = False) -> list[Version]:
-        """Return the live versions that reference any of `places`. With `deleted`, include soft-deleted referrers."""
+    def referrers(self, subject_versions: set[SubjectVersion], *, deleted: bool = False) -> list[Version]:
+        """Return the live versions that reference any of `subject_versions`, and with `deleted` the soft-deleted ones."""
         return [
             version
             for version in self.all_versions()
             if (deleted or not version.is_deleted)
-            and any((each.subject, each.version) in places for each in version.content.references)
+            and any((each.subject, each.version) in subject_versions for each in version.content.references)
         ]
 
     def counts(self) -> tuple[int, int]:
@@ -260,7 +260,7 @@ class State:
         return str(self._documents.get(Key(CONFIG, subject), {}).get("alias") or subject)
 
 
-def _discard(index: dict[K, dict[P, Version]], key: K, place: P) -> None:
-    del index[key][place]
+def _discard(index: dict[K, dict[P, Version]], key: K, inner_key: P) -> None:
+    del index[key][inner_key]
     if not index[key]:
         del index[key]

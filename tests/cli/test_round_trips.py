@@ -250,7 +250,7 @@ async def fill(cluster, count, *, with_transactions):
         await share_offsets.set_start_offsets(cluster, "jobs", every)
 
 
-class Places(ExitStack):
+class Placeholders(ExitStack):
     """The values of the placeholders in command lines. A further server is started when a line needs it."""
 
     def __init__(self, folder):
@@ -280,15 +280,15 @@ def count_trips(cli, monkeypatch, tmp_path, capsys):
     monkeypatch.setattr(following, "SETTLE_SECONDS", 0)
     monkeypatch.setenv("PASSWORD", "a secret")
 
-    def run(line, count, places):
+    def run(line, count, placeholders):
         words = [
             word.replace("#", str(number))
-            for word in shlex.split(line.format_map(places))
+            for word in shlex.split(line.format_map(placeholders))
             for number in range(count if "#" in word else 1)
         ]
         with RoundTrips() as trips:
             if words[0] in kafka_tools.TOOLS:
-                code = kafka_tools.main([words[0], "--bootstrap-server", places["broker"], *words[1:]])
+                code = kafka_tools.main([words[0], "--bootstrap-server", placeholders["broker"], *words[1:]])
                 printed = capsys.readouterr()
                 assert (0, False) == (code, "Error" in printed.out), f"{line}: {printed}"
             else:
@@ -300,15 +300,17 @@ def count_trips(cli, monkeypatch, tmp_path, capsys):
         (folder := tmp_path / str(count)).mkdir()
         monkeypatch.chdir(folder)
         write_files(count)
-        with Places(folder) as places:
-            places.start(**{"kbroker_bucket_url": places["bucket"]} if scenario == "backup" else {})
-            monkeypatch.setenv("KBROKER_BOOTSTRAP", places["broker"])
+        with Placeholders(folder) as placeholders:
+            placeholders.start(
+                **{"kbroker_bucket_url": placeholders["bucket"]} if scenario == "backup" else {}
+            )
+            monkeypatch.setenv("KBROKER_BOOTSTRAP", placeholders["broker"])
             cli("apply", "topics.json")
             cli("topic", "create", "dlq.jobs", "-c", "errors.deadletterqueue.group.enable=true")
-            places.broker.configure_group("jobs", {"errors.deadletterqueue.topic.name": "dlq.jobs"})
-            cluster = Cluster([Address(*address_of(places["broker"]))])
+            placeholders.broker.configure_group("jobs", {"errors.deadletterqueue.topic.name": "dlq.jobs"})
+            cluster = Cluster([Address(*address_of(placeholders["broker"]))])
             asyncio.run(fill(cluster, count, with_transactions=scenario == "transactions"))
-            return [run(line.text, count, places) for line in lines_of(scenario)]
+            return [run(line.text, count, placeholders) for line in lines_of(scenario)]
 
     return count_trips
 

@@ -18,7 +18,7 @@ SHORT_SESSION_MS = 6_000  # the shortest that brokers allow, for members whose e
 HEARTBEAT_MS = 500
 LIMIT_S = 60.0
 
-Place = tuple[int, int]  # partition, offset
+RecordId = tuple[int, int]  # partition, offset
 _numbers = itertools.count(1)
 _running: list[Member] = []
 
@@ -30,7 +30,7 @@ class Member:
         self.client = client
         self.at = at
         self.name = f"{group}-{next(_numbers)}"  # also its client id
-        self.read: list[Place] = []
+        self.read: list[RecordId] = []
         self.revoked: list[int] = []
         self.error: ClientFailed | None = None
         asked = {
@@ -49,7 +49,7 @@ class Member:
     def _call(self, op: str, **params: Any) -> dict[str, Any]:
         return self.client.call(op, self.at, member=self.name, **params)
 
-    def look(self) -> list[Place]:
+    def look(self) -> list[RecordId]:
         """Everything it read; its error, when it has one, is in `error`."""
         told = self._call("look", since=len(self.read))
         self.read += [(partition, offset) for partition, offset in told["records"]]
@@ -63,7 +63,7 @@ class Member:
         self.look()
         return self.error is not None
 
-    def places(self) -> set[Place]:
+    def record_ids(self) -> set[RecordId]:
         """Everything it read, in no order."""
         return set(self.look())
 
@@ -128,7 +128,7 @@ def write(helper: Client, at: Endpoint, topic: str, partitions: int, each: int) 
         one.result(CALL_LIMIT_S)
 
 
-def places(partitions: int, start: int, end: int) -> set[Place]:
+def record_ids(partitions: int, start: int, end: int) -> set[RecordId]:
     """Offsets from `start` to before `end` in every partition."""
     return {(partition, offset) for partition in range(partitions) for offset in range(start, end)}
 

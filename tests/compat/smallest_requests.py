@@ -94,7 +94,7 @@ ANY, READ, ALLOW = 1, 3, 3  # in ACLs and filters of them
 PRODUCE, FETCH, API_VERSIONS = 0, 1, 18
 
 
-class Place:
+class TargetTopic:
     """Where a request points: a topic made for it, by name and by id."""
 
     def __init__(self, name: str, topic_id: bytes, raw: RawClient) -> None:
@@ -109,7 +109,7 @@ def batch() -> bytes:
 
 
 # The smallest request of each API that has something to answer.
-REQUESTS: dict[int, Callable[[int, Place], Message]] = {
+REQUESTS: dict[int, Callable[[int, TargetTopic], Message]] = {
     PRODUCE: lambda version, at: produce_request(
         at.id if version >= 13 else at.name, batch(), timeout_ms=5000
     ),
@@ -256,7 +256,7 @@ REQUESTS: dict[int, Callable[[int, Place], Message]] = {
 }
 
 
-def _incremental(at: Place) -> Message:
+def _incremental(at: TargetTopic) -> Message:
     change = IncrementalAlterableConfig(name="retention.ms", config_operation=0, value="1000000")
     resource = IncrementalAlterConfigsResource(resource_type=TOPIC, resource_name=at.name, configs=[change])
     return IncrementalAlterConfigsRequest(resources=[resource])

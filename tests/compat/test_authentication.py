@@ -15,7 +15,7 @@ from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.security.sasl import scram
 from tests.compat import registry
 from tests.compat.driver import ClientFailed
-from tests.compat.group import Member, places, until
+from tests.compat.group import Member, record_ids, until
 from tests.compat.scenario import assert_same, sample
 from tests.compat.tools import Tools
 from tests.support.fake_net import frame
@@ -139,7 +139,7 @@ def test_a_client_authenticates_produces_and_reads_in_a_group(
         client.produce(at, topic, sample(client, 5), partition=partition)
 
     member = Member(client, at, topic, topic)
-    until("all is read", member.places, places(partitions, 0, 5), member)
+    until("all is read", member.record_ids, record_ids(partitions, 0, 5), member)
 
 
 @pytest.mark.parametrize("client", ["kafka-python", "confluent", "java"], indirect=True)

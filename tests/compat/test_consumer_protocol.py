@@ -12,7 +12,7 @@ from kbroker.protocol.messages.groups import ListGroupsRequest
 from kbroker.testing import FaultyBroker
 from kbroker.testing.faults.timeline import Request
 from tests.compat.driver import Client, Record
-from tests.compat.group import LIMIT_S, Member, offsets, places, settled, until, write
+from tests.compat.group import LIMIT_S, Member, offsets, record_ids, settled, until, write
 from tests.compat.scenario import each_client
 from tests.compat.transactional import Transactional
 from tests.support.peers import Endpoint, Peer
@@ -73,7 +73,7 @@ def test_members_share_partitions_and_go_on_at_each_others_offsets(
     first.leave()
     write(helper, at, topic, PARTITIONS, 5)
     read_all(helper, at, topic, 15, second)
-    assert sorted(places(PARTITIONS, 0, 15)) == sorted(first.read + second.look())
+    assert sorted(record_ids(PARTITIONS, 0, 15)) == sorted(first.read + second.look())
 
 
 @each_consumer
@@ -163,7 +163,7 @@ def test_a_member_reads_the_topics_that_its_pattern_matches(
 
     read_all(helper, at, topic, 5, member)
 
-    assert (places(PARTITIONS, 0, 5), "consumer") == (member.places(), type_of(at, topic))
+    assert (record_ids(PARTITIONS, 0, 5), "consumer") == (member.record_ids(), type_of(at, topic))
 
 
 @each_consumer
@@ -185,7 +185,10 @@ def test_a_classic_group_is_upgraded_and_downgraded_while_it_reads(
     write(helper, at, topic, PARTITIONS, 5)
     settled(helper, at, topic, PARTITIONS, [old])
     read_all(helper, at, topic, 20, old)
-    assert ("classic", places(PARTITIONS, 0, 20)) == (type_of(at, topic), old.places() | set(new.read))
+    assert ("classic", record_ids(PARTITIONS, 0, 20)) == (
+        type_of(at, topic),
+        old.record_ids() | set(new.read),
+    )
 
 
 @each_consumer

@@ -2,7 +2,7 @@
 
 from kbroker.testing import Cluster
 from tests.compat import registry
-from tests.compat.group import Member, places, until, write
+from tests.compat.group import Member, record_ids, until, write
 from tests.compat.scenario import each_client
 from tests.support.peers import Endpoint
 
@@ -19,12 +19,12 @@ def test_a_member_reads_all_records_through_preferred_elections(client, helper):
         cluster.create_topic("t", PARTITIONS, replication_factor=3)
         write(helper, at, "t", PARTITIONS, 1)
         member = Member(client, at, "g", "t")
-        until("the first records are read", member.places, places(PARTITIONS, 0, 1), member)
+        until("the first records are read", member.record_ids, record_ids(PARTITIONS, 0, 1), member)
 
         for partition, end in ((0, 2), (1, 3)):
             cluster.move_leader("t", partition)
             write(helper, at, "t", PARTITIONS, 1)
-            until("all is read", member.places, places(PARTITIONS, 0, end), member)
+            until("all is read", member.record_ids, record_ids(PARTITIONS, 0, end), member)
 
         assert member.error is None
         if client.name != RETRIES_AT_THE_FORMER_LEADER:

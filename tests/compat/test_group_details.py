@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.compat.driver import Client
-from tests.compat.group import Member, describe, places, settled, until, write
+from tests.compat.group import Member, describe, record_ids, settled, until, write
 from tests.compat.scenario import each_client
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of
@@ -46,7 +46,7 @@ def test_a_commit_keeps_the_leader_epoch_that_was_read(
     helper.create(at, topic)
     write(helper, at, topic, 1, 3)
     member = Member(client, at, topic, topic, auto_commit=False)
-    until("all is read", member.places, places(1, 0, 3), member)
+    until("all is read", member.record_ids, record_ids(1, 0, 3), member)
 
     member.commit()
     member.leave()
@@ -73,7 +73,7 @@ def test_a_member_of_a_cooperative_group_reads_on_while_others_are_waited_for(
     # response that a rebalance has outdated, and does not stop it when a newer one succeeds: 500 ms later the
     # partition is read from its beginning again.
     write(helper, at, topic, 4, 1)
-    until("the first records are read", one.places, places(4, 0, 1), one)
+    until("the first records are read", one.record_ids, record_ids(4, 0, 1), one)
     one.commit()
     group = Group(connect, topic)
     late = group.member()
@@ -89,11 +89,13 @@ def test_a_member_of_a_cooperative_group_reads_on_while_others_are_waited_for(
 
     write(helper, at, topic, 4, 4)
 
-    kept = {place for place in places(4, 1, 5) if place[0] not in one.revoked} | places(4, 0, 1)
-    until("what it kept is read", one.places, kept, one)
+    kept = {record_id for record_id in record_ids(4, 1, 5) if record_id[0] not in one.revoked} | record_ids(
+        4, 0, 1
+    )
+    until("what it kept is read", one.record_ids, kept, one)
     assert "PreparingRebalance" == group.describe().group_state
     assert 0 == late.leave()
-    until("all is read", one.places, places(4, 0, 5), one)
+    until("all is read", one.record_ids, record_ids(4, 0, 5), one)
     assert 20 == len(one.read), "nothing is read twice"
     one.leave()
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.compat import registry
 from tests.compat.conftest import _Clients
 from tests.compat.driver import Client
-from tests.compat.group import SHORT_SESSION_MS, Member, offsets, places, settled, until, write
+from tests.compat.group import SHORT_SESSION_MS, Member, offsets, record_ids, settled, until, write
 from tests.compat.scenario import each_client
 from tests.support.peers import Endpoint, Peer
 
@@ -26,7 +26,7 @@ def test_a_static_member_comes_back_without_a_rebalance(
     first = Member(client, at, topic, topic, instance_id="comes-back")
     settled(helper, at, topic, 4, [other, first])
     write(helper, at, topic, 4, 5)
-    until("all is read", lambda: first.places() | other.places(), places(4, 0, 5), first, other)
+    until("all is read", lambda: first.record_ids() | other.record_ids(), record_ids(4, 0, 5), first, other)
     until("it is committed", lambda: offsets(helper, peer.plain, topic, topic, 4), [5] * 4, first, other)
     mark = peer.proxy.mark()
 
@@ -35,8 +35,8 @@ def test_a_static_member_comes_back_without_a_rebalance(
     write(helper, at, topic, 4, 5)
     until(
         "all is read",
-        lambda: again.places() | other.places(),
-        places(4, 5, 10) | set(other.read),
+        lambda: again.record_ids() | other.record_ids(),
+        record_ids(4, 5, 10) | set(other.read),
         again,
         other,
     )
@@ -64,7 +64,7 @@ def test_of_two_static_members_with_one_name_the_older_is_fenced(
         FENCED_INSTANCE_ID,
     )
     write(helper, at, topic, 2, 5)
-    until("all is read", newer.places, places(2, 0, 5), newer)
+    until("all is read", newer.record_ids, record_ids(2, 0, 5), newer)
     newer.leave()
 
 
@@ -90,7 +90,7 @@ def test_partitions_of_a_dead_member_go_to_the_remaining_members(
         settled(helper, at, name, 4, [member])
         write(helper, at, name, 4, 5)
     for member in stay.values():
-        until("all is read", member.places, places(4, 0, 5), member)
+        until("all is read", member.record_ids, record_ids(4, 0, 5), member)
         member.leave()
     for member in dying.values():
         member.client.close()

@@ -14,7 +14,7 @@ import pytest
 
 from tests.compat.conftest import _Clients
 from tests.compat.driver import Client
-from tests.compat.group import Member, Place, offsets, places, settled, until, write
+from tests.compat.group import Member, RecordId, offsets, record_ids, settled, until, write
 from tests.support.peers import Peer
 
 JOIN_GROUP = 11
@@ -34,7 +34,7 @@ def members(clients: _Clients, helper: Client, peer: Peer, topic: str) -> dict[s
         write(helper, peer.plain, name, PARTITIONS, 5)
         joined[name] = Member(client, peer.recorded, name, name, session_ms=60_000)
     for name, member in joined.items():
-        until("all is read", member.places, places(PARTITIONS, 0, 5), member)
+        until("all is read", member.record_ids, record_ids(PARTITIONS, 0, 5), member)
         until("it is committed", partial(offsets, helper, peer.plain, name, name, PARTITIONS), [5, 5])
     return joined
 
@@ -56,7 +56,7 @@ def test_members_go_on_when_the_broker_comes_back(
     for name in members:
         write(helper, peer.plain, name, PARTITIONS, 5)
     for name, member in members.items():
-        until("all is read", member.places, places(PARTITIONS, 0, 10), member, limit_s=LIMIT_S)
+        until("all is read", member.record_ids, record_ids(PARTITIONS, 0, 10), member, limit_s=LIMIT_S)
         until("it is committed", partial(offsets, helper, peer.plain, name, name, PARTITIONS), [10, 10])
         settled(helper, peer.plain, name, PARTITIONS, [member])
     joined = {request.client_id for request in peer.proxy.since(mark) if request.api_key == JOIN_GROUP}
@@ -89,10 +89,10 @@ def test_a_rebalance_that_the_broker_dies_in_ends_stable(
         settled(helper, peer.plain, name, PARTITIONS, pair, limit_s=LIMIT_S)
         write(helper, peer.plain, name, PARTITIONS, 5)
     for one, two in pairs.values():
-        until("all is read", partial(_both, one, two), places(PARTITIONS, 0, 10), one, two)
+        until("all is read", partial(_both, one, two), record_ids(PARTITIONS, 0, 10), one, two)
         one.leave()
         two.leave()
 
 
-def _both(one: Member, two: Member) -> set[Place]:
-    return one.places() | two.places()
+def _both(one: Member, two: Member) -> set[RecordId]:
+    return one.record_ids() | two.record_ids()

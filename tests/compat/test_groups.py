@@ -9,7 +9,7 @@ import pytest
 
 from tests.compat.conftest import _Clients
 from tests.compat.driver import Client, ClientFailed
-from tests.compat.group import Member, Place, describe, offsets, places, settled, until, write
+from tests.compat.group import Member, RecordId, describe, offsets, record_ids, settled, until, write
 from tests.compat.scenario import each_client
 from tests.support.peers import Endpoint
 
@@ -26,14 +26,14 @@ def test_a_group_that_commits_by_itself_goes_on_where_it_left(
     helper.create(at, topic, partitions=2)
     write(helper, at, topic, 2, 10)
     first = Member(client, at, topic, topic)
-    until("all is read", first.places, places(2, 0, 10), first)
+    until("all is read", first.record_ids, record_ids(2, 0, 10), first)
     until("it is committed", lambda: offsets(helper, at, topic, topic, 2), [10, 10], first)
     first.leave()
     assert [10, 10] == offsets(helper, at, topic, topic, 2)
 
     write(helper, at, topic, 2, 5)
     second = Member(client, at, topic, topic)
-    until("the rest is read", second.places, places(2, 10, 15), second)
+    until("the rest is read", second.record_ids, record_ids(2, 10, 15), second)
     assert 10 == len(second.look())
     second.leave()
 
@@ -43,16 +43,16 @@ def test_a_group_goes_on_where_it_committed(client: Client, helper: Client, at: 
     helper.create(at, topic, partitions=2)
     write(helper, at, topic, 2, 10)
     first = Member(client, at, topic, topic, auto_commit=False)
-    until("all is read", first.places, places(2, 0, 10), first)
+    until("all is read", first.record_ids, record_ids(2, 0, 10), first)
     assert [None, None] == offsets(helper, at, topic, topic, 2)
     first.commit()
     assert [10, 10] == offsets(helper, at, topic, topic, 2)
     write(helper, at, topic, 2, 5)
-    until("the rest is read", first.places, places(2, 0, 15), first)
+    until("the rest is read", first.record_ids, record_ids(2, 0, 15), first)
     first.leave()
 
     second = Member(client, at, topic, topic, auto_commit=False)
-    until("what was not committed is read again", second.places, places(2, 10, 15), second)
+    until("what was not committed is read again", second.record_ids, record_ids(2, 10, 15), second)
     second.leave()
     assert [10, 10] == offsets(helper, at, topic, topic, 2)
 
@@ -64,7 +64,7 @@ def test_a_commit_keeps_its_metadata(
     helper.create(at, topic)
     write(helper, at, topic, 1, 3)
     member = Member(client, at, topic, topic, auto_commit=False)
-    until("all is read", member.places, places(1, 0, 3), member)
+    until("all is read", member.record_ids, record_ids(1, 0, 3), member)
 
     words = "worker 7, größer"
     member.commit(words)
@@ -85,22 +85,22 @@ def test_partitions_are_divided_and_taken_over(
     helper.create(at, topic, partitions=4)
     write(helper, at, topic, 4, 5)
     one = Member(client, at, topic, topic)
-    until("all is read", one.places, places(4, 0, 5), one)
+    until("all is read", one.record_ids, record_ids(4, 0, 5), one)
     two = Member(client, at, topic, topic)
     settled(helper, at, topic, 4, [one, two])
 
     write(helper, at, topic, 4, 10)
-    until("all is read", lambda: one.places() | two.places(), places(4, 0, 15), one, two)
-    new = [place for place in one.read + two.read if place[1] >= 5]
+    until("all is read", lambda: one.record_ids() | two.record_ids(), record_ids(4, 0, 15), one, two)
+    new = [record_id for record_id in one.read + two.read if record_id[1] >= 5]
     if client.name not in HANDS_OUT_OLD_POLLS:
         assert len(new) == len(set(new))
-        assert {place[0] for place in one.read if place[1] >= 5} != {0, 1, 2, 3}
+        assert {record_id[0] for record_id in one.read if record_id[1] >= 5} != {0, 1, 2, 3}
 
     one.leave()
     settled(helper, at, topic, 4, [two])
     write(helper, at, topic, 4, 5)
-    until("all is read", lambda: two.places() >= places(4, 15, 20), True, two)
-    assert places(4, 0, 20) == set(one.read) | set(two.read)
+    until("all is read", lambda: two.record_ids() >= record_ids(4, 15, 20), True, two)
+    assert record_ids(4, 0, 20) == set(one.read) | set(two.read)
     two.leave()
     until("nobody is left", lambda: describe(helper, at, topic)["state"], "empty")
 
@@ -117,7 +117,7 @@ def test_a_member_of_a_cooperative_group_goes_on_while_another_joins(
     settled(helper, at, topic, 4, [one, two])
 
     write(helper, at, topic, 4, 10)
-    until("all is read", lambda: one.places() | two.places(), places(4, 0, 10), one, two)
+    until("all is read", lambda: one.record_ids() | two.record_ids(), record_ids(4, 0, 10), one, two)
     assert 2 == len(one.revoked), "only what moved was taken away"
     assert set(one.revoked) == {partition for partition, _ in two.read}
     two.leave()
@@ -133,7 +133,7 @@ def test_two_groups_read_a_topic_each_for_itself(
     members = [Member(client, at, f"{topic}-{name}", topic) for name in ("a", "b")]
 
     for member in members:
-        until("all is read", member.places, places(2, 0, 10), member)
+        until("all is read", member.record_ids, record_ids(2, 0, 10), member)
         assert 20 == len(member.read)
         member.leave()
 
@@ -153,14 +153,14 @@ def test_many_groups_that_rebalance_at_once_end_stable(
     for group in groups:
         three = [member for of, member in members if of == group]
         settled(helper, at, group, 6, three, limit_s=120)
-        until("all is read", partial(_read_by, three), places(6, 0, 3), *three)
+        until("all is read", partial(_read_by, three), record_ids(6, 0, 3), *three)
     with ThreadPoolExecutor(60) as threads:
         for _ in threads.map(lambda pair: pair[1].leave(), members):
             pass
 
 
-def _read_by(members: list[Member]) -> set[Place]:
-    return {place for member in members for place in member.look()}
+def _read_by(members: list[Member]) -> set[RecordId]:
+    return {record_id for member in members for record_id in member.look()}
 
 
 @each_client("group admin")
@@ -171,7 +171,7 @@ def test_an_admin_client_sees_groups_their_members_and_their_lag(
     write(helper, at, topic, 2, 4)
     instance = "static" if "static members" in client.can else None
     member = Member(client, at, topic, topic, instance_id=instance, auto_commit=False)
-    until("all is read", member.places, places(2, 0, 4), member)
+    until("all is read", member.record_ids, record_ids(2, 0, 4), member)
     member.commit()
     write(helper, at, topic, 2, 3)
 
@@ -192,7 +192,7 @@ def test_a_group_is_deleted_when_it_is_empty(
     helper.create(at, topic)
     write(helper, at, topic, 1, 2)
     member = Member(helper, at, topic, topic)
-    until("all is read", member.places, places(1, 0, 2), member)
+    until("all is read", member.record_ids, record_ids(1, 0, 2), member)
 
     with pytest.raises(ClientFailed) as refused:
         client.call("delete_group", at, group=topic)
@@ -217,7 +217,7 @@ def test_offsets_of_an_empty_group_are_altered(
     assert [4] == offsets(client, at, topic, topic, 1)
 
     member = Member(helper, at, topic, topic)
-    until("the rest is read", member.places, places(1, 4, 9), member)
+    until("the rest is read", member.record_ids, record_ids(1, 4, 9), member)
     with pytest.raises(ClientFailed) as refused:
         client.call("alter_offset", at, group=topic, topic=topic, partition=0, offset=0)
     if client.name != "kafkajs":  # it looks for members by itself
@@ -232,7 +232,7 @@ def test_offsets_are_deleted_unless_subscribed(
     helper.create(at, topic)
     write(helper, at, topic, 1, 2)
     member = Member(helper, at, topic, topic)
-    until("all is read", member.places, places(1, 0, 2), member)
+    until("all is read", member.record_ids, record_ids(1, 0, 2), member)
     until("it is committed", lambda: offsets(helper, at, topic, topic, 1), [2])
 
     with pytest.raises(ClientFailed) as refused:

@@ -19,7 +19,7 @@ from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.testing import Cluster, FaultyBroker, leaders
 from tests.compat.driver import CALL_LIMIT_S, Record
-from tests.compat.group import Member, places, until, write
+from tests.compat.group import Member, record_ids, until, write
 from tests.compat.sharers import Sharers
 from tests.compat.transaction_requests import describe_producers
 from tests.compat.transactional import Transactional, values
@@ -91,7 +91,7 @@ def group_members(pool, clients, at, topic):
 
     def join(client):
         member = Member(client, at, client.name, topic)
-        until("the first record is read", member.places, places(1, 0, 1), member)
+        until("the first record is read", member.record_ids, record_ids(1, 0, 1), member)
         return member
 
     members = list(pool.map(join, [each for each in clients.installed("groups") if each.name != "console"]))
@@ -228,7 +228,7 @@ def test_clients_do_not_notice_that_followers_are_moved(clients, helper):
         assert sent == Counter(values(at, "jobs"))
         until("all transactions are committed", lambda: Counter(values(at, "transactions")), committed)
         for member in members:
-            until("each record is read once", member.look, sorted(places(1, 0, len(sent))), member)
+            until("each record is read once", member.look, sorted(record_ids(1, 0, len(sent))), member)
         # The share consumer is slower than the producers, so its backlog grows with the duration of the moves.
         # The time limit therefore applies to each step of progress, and not to the whole backlog.
         while len(sharers.got) < len(sent):
@@ -258,14 +258,14 @@ def test_a_fetch_session_after_unknown_leader_epoch(client, helper, later_errors
         broker.create_topic("jobs", 1)
         write(helper, at, "jobs", 1, 1)
         member = Member(client, at, client.name, "jobs")
-        until("the first record is read", member.places, places(1, 0, 1), member)
+        until("the first record is read", member.record_ids, record_ids(1, 0, 1), member)
 
         # An incremental Fetch lists the partition, and can get its error, only after the fetch offset has changed.
         broker.error("Fetch", "UNKNOWN_LEADER_EPOCH", carried_out=True, topic="jobs")
         write(helper, at, "jobs", 1, 1)
         refused = broker.wait_for("Fetch", where=lambda each: each.error)
         write(helper, at, "jobs", 1, 1)
-        until("each record is read once", member.places, places(1, 0, 3), member)
+        until("each record is read once", member.record_ids, record_ids(1, 0, 3), member)
         member.leave()
 
         assert 0 != refused.request.session_id

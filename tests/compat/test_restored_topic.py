@@ -11,7 +11,7 @@ from kbroker.cli import main
 from kbroker.testing import Broker
 from tests.compat.conftest import _Clients
 from tests.compat.driver import Client
-from tests.compat.group import Member, offsets, places, until, write
+from tests.compat.group import Member, offsets, record_ids, until, write
 from tests.support.peers import Endpoint
 
 
@@ -39,9 +39,9 @@ def test_a_java_consumer_that_runs_through_a_restore_reads_on(
 
         until("it is committed again", lambda: offsets(helper, at, "billing", "orders", 2), [5, 5], first)
         write(helper, at, "orders", 2, 5)
-        until("new records are read", first.places, places(2, 0, 10), first)
+        until("new records are read", first.record_ids, record_ids(2, 0, 10), first)
         first.leave()
         write(helper, at, "orders", 2, 5)
         second = Member(java, at, "billing", "orders", protocol=protocol)
-        until("its successor reads on", second.places, places(2, 10, 15), second)
+        until("its successor reads on", second.record_ids, record_ids(2, 10, 15), second)
         second.leave()

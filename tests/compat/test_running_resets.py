@@ -60,7 +60,12 @@ class RunningGroup:
 
     def delivered(self, partition: int) -> Counter[int]:
         """Return how often each offset was delivered. Some clients also deliver the marker, which is omitted."""
-        read = [place for member in self.members for place in member.look() if place != (SKIPPED, MARKER)]
+        read = [
+            record_id
+            for member in self.members
+            for record_id in member.look()
+            if record_id != (SKIPPED, MARKER)
+        ]
         return Counter(offset for at, offset in read if at == partition)
 
     def until_committed(self, ends: dict[int, int]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.compat import registry
 from tests.compat.driver import Client
-from tests.compat.group import Member, offsets, places, until, write
+from tests.compat.group import Member, offsets, record_ids, until, write
 from tests.compat.scenario import each_client, sample
 from tests.support.peers import Peer
 from tests.support.recording_proxy import Request
@@ -57,7 +57,7 @@ def test_a_member_negotiates_its_newest_versions(
     mark = peer.proxy.mark()
 
     member = Member(client, peer.recorded, topic, topic)
-    until("all is read", member.places, places(1, 0, 3), member)
+    until("all is read", member.record_ids, record_ids(1, 0, 3), member)
     until("it is committed", lambda: offsets(helper, peer.plain, topic, topic, 1), [3], member)
     peer.proxy.wait_for(
         lambda request: (request.api_key, request.client_id) == (GROUP_KEYS["Heartbeat"], member.name),

@@ -17,7 +17,7 @@ from kbroker.protocol.messages.metadata import (
     MetadataRequest,
 )
 from kbroker.server.apis import APIS
-from tests.compat.smallest_requests import API_VERSIONS, FETCH, PRODUCE, REQUESTS, Place, batch
+from tests.compat.smallest_requests import API_VERSIONS, FETCH, PRODUCE, REQUESTS, TargetTopic, batch
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, address_of, error_codes
 from tests.support.routing import until_coordinated
@@ -48,15 +48,15 @@ def raw(coordinator: Endpoint) -> Iterator[RawClient]:
 
 
 @pytest.fixture
-def place(raw: RawClient, topic: str, coordinator: Endpoint) -> Place:
+def target(raw: RawClient, topic: str, coordinator: Endpoint) -> TargetTopic:
     """A topic with one record."""
     with RawClient(address_of(coordinator.servers)) as admin:
-        at = Place(topic, admin.create_led_here(topic, 1, coordinator.replicas), raw)
+        at = TargetTopic(topic, admin.create_led_here(topic, 1, coordinator.replicas), raw)
     assert [0] == error_codes(settled(raw, PRODUCE, 9, at))
     return at
 
 
-def settled(raw: RawClient, key: int, version: int, at: Place) -> Any:
+def settled(raw: RawClient, key: int, version: int, at: TargetTopic) -> Any:
     """The answer once the broker has caught up with what it acknowledged: Kafka takes a moment after a new topic, and
     before its first producer id."""
     no_leader = ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -65,9 +65,9 @@ def settled(raw: RawClient, key: int, version: int, at: Place) -> Any:
 
 @pytest.mark.parametrize(("key", "version"), SERVED)
 def test_every_version_is_answered_in_its_own_shape(
-    key: int, version: int, raw: RawClient, place: Place
+    key: int, version: int, raw: RawClient, target: TargetTopic
 ) -> None:
-    response = settled(raw, key, version, place)
+    response = settled(raw, key, version, target)
 
     assert set(error_codes(response)) <= {REFUSED.get(key, 0)}
     LOOK.get(key, lambda told: None)(response)
@@ -125,7 +125,7 @@ def _equal(expected: object, found: object) -> None:
 def test_each_advertised_range_is_kafkas(raw: RawClient, peer_kind: str) -> None:
     told = {
         api.api_key: (api.min_version, api.max_version)
-        for api in raw.ask(REQUESTS[API_VERSIONS](3, Place("", b"", raw)), 3).api_keys
+        for api in raw.ask(REQUESTS[API_VERSIONS](3, TargetTopic("", b"", raw)), 3).api_keys
     }
 
     assert {key: api.advertised for key, api in APIS.items()} == {key: told[key] for key in APIS}

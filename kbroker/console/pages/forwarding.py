@@ -56,8 +56,8 @@ PREVIEW_RECORDS = 10
 # The fields that differ between the previews, the rounds and the attempts of one send.
 DERIVED = ("at", "end", "to", "count", "sent", "skipped", "unconfirmed", "handled", "skip", "in_doubt")
 
-_Place = tuple[int, int]  # a source record's partition and offset
-_PLACE = re.compile(r"([0-9]{1,10}):([0-9]{1,19})")
+_RecordId = tuple[int, int]  # a source record's partition and offset
+_RECORD_ID = re.compile(r"([0-9]{1,10}):([0-9]{1,19})")
 
 
 class _Progress(NamedTuple):
@@ -67,7 +67,7 @@ class _Progress(NamedTuple):
     skipped: int = 0
     unconfirmed: int = 0  # the records that may have been written, and that the user chose not to send again
     # The records after the start cursor that were already sent or skipped, because a round failed halfway.
-    handled: frozenset[_Place] = frozenset()
+    handled: frozenset[_RecordId] = frozenset()
     follows: str = ""  # the change id of the latest step
 
     @classmethod
@@ -75,14 +75,14 @@ class _Progress(NamedTuple):
         sent, skipped, unconfirmed = (
             page.integer(name, 0, INT64_MAX) or 0 for name in ("sent", "skipped", "unconfirmed")
         )
-        return cls(sent, skipped, unconfirmed, _places_in(page, "handled"), page.follows)
+        return cls(sent, skipped, unconfirmed, _record_ids_in(page, "handled"), page.follows)
 
-    def without(self, places: frozenset[_Place], *, in_doubt: bool) -> _Progress:
+    def without(self, record_ids: frozenset[_RecordId], *, in_doubt: bool) -> _Progress:
         """Return the progress after the user has chosen to continue without some records."""
-        progress = self._replace(handled=self.handled | places)
+        progress = self._replace(handled=self.handled | record_ids)
         if in_doubt:
-            return progress._replace(unconfirmed=self.unconfirmed + len(places))
-        return progress._replace(skipped=self.skipped + len(places))
+            return progress._replace(unconfirmed=self.unconfirmed + len(record_ids))
+        return progress._replace(skipped=self.skipped + len(record_ids))
 
     def in_words(self) -> str:
         if not self.unconfirmed:
@@ -93,13 +93,13 @@ class _Progress(NamedTuple):
         )
 
     def remaining(self, entries: Iterable[Entry]) -> list[Entry]:
-        return [each for each in entries if _place_of(each) not in self.handled]
+        return [each for each in entries if _record_id_of(each) not in self.handled]
 
     def fields(self, start: Cursor) -> dict[str, object]:
         """Return the fields of a request that continues at `start`."""
-        ahead = (place for place in self.handled if place[1] >= start.get(place[0], 0))
+        ahead = (record_id for record_id in self.handled if record_id[1] >= start.get(record_id[0], 0))
         counts = {"sent": self.sent, "skipped": self.skipped, "unconfirmed": self.unconfirmed}
-        fields = {**counts, "handled": _places_text(ahead), FOLLOWS: self.follows}
+        fields = {**counts, "handled": _record_ids_text(ahead), FOLLOWS: self.follows}
         return {"at": cursor_text(start, ""), **{name: value for name, value in fields.items() if value}}
 
 
@@ -182,7 +182,7 @@ async def _send_round(page: Page, current: _Round) -> Response:
         raise ClientError(
             "the records have changed since the preview, so nothing was sent. Check the new preview"
         )
-    skipped = _places_in(page, "skip") & set(map(_place_of, entries))
+    skipped = _record_ids_in(page, "skip") & set(map(_record_id_of, entries))
     progress = progress.without(skipped, in_doubt=bool(page.text("in_doubt")))
     entries = progress.remaining(entries)
     producer = Producer(page.cluster, topic, partitioner=selected_partitioner(page))
@@ -218,7 +218,7 @@ def _in_effect(topic: str, progress: _Progress) -> Check | None:
     return partial(effects.has_records, topic) if progress.sent else None
 
 
-def _command(page: Page, placing: _Placing, entries: list[Entry], handled: frozenset[_Place]) -> str:
+def _command(page: Page, placing: _Placing, entries: list[Entry], handled: frozenset[_RecordId]) -> str:
     """Return a shell pipeline that sends the same records from a downloaded file to the same partitions."""
     spans: dict[int, list[int]] = {}
     for entry in entries:
@@ -308,11 +308,11 @@ def _failed(
         partition = placing.partition_of(entry)
         handed[partition] += 1
         if handed[partition] <= producer.sent_to(partition):
-            acknowledged.append(_place_of(entry))
+            acknowledged.append(_record_id_of(entry))
             continue
-        left.append(_place_of(entry))
+        left.append(_record_id_of(entry))
         if line <= producer.last_possibly_stored_line_in(partition):
-            doubtful.append(_place_of(entry))
+            doubtful.append(_record_id_of(entry))
     progress = progress._replace(
         sent=progress.sent + producer.sent, handled=progress.handled.union(acknowledged)
     )
@@ -321,7 +321,7 @@ def _failed(
         page.is_unfinished, page.in_effect = True, _in_effect(producer.topic, progress)
     else:
         page.note_no_change()
-    refused = _place_of(entries[error.line - 1]) if isinstance(error, RecordRefused) else None
+    refused = _record_id_of(entries[error.line - 1]) if isinstance(error, RecordRefused) else None
     return page.render(
         "send_failed.html",
         status=status_of(error),
@@ -333,7 +333,7 @@ def _failed(
         left=_runs_by_partition(left),
         doubtful=_runs_by_partition(doubtful),
         doubtful_count=len(doubtful),
-        skip=_places_text(doubtful or ([refused] if refused else [])),
+        skip=_record_ids_text(doubtful or ([refused] if refused else [])),
         hidden=current.fields(page, current.start, progress)
         | {"to": page.text("to"), "count": len(left), "topic": producer.topic}
         | {"partitioner": producer.partitioner or "", "in_doubt": "1" * bool(doubtful)},
@@ -341,23 +341,23 @@ def _failed(
     )
 
 
-def _place_of(entry: Entry) -> _Place:
+def _record_id_of(entry: Entry) -> _RecordId:
     return entry.partition, entry.record.offset
 
 
-def _places_text(places: Iterable[_Place]) -> str:
-    return " ".join(f"{partition}:{offset}" for partition, offset in sorted(places))
+def _record_ids_text(record_ids: Iterable[_RecordId]) -> str:
+    return " ".join(f"{partition}:{offset}" for partition, offset in sorted(record_ids))
 
 
-def _places_in(page: Page, field: str) -> frozenset[_Place]:
-    matches = [_PLACE.fullmatch(word) for word in page.text(field).split()]
+def _record_ids_in(page: Page, field: str) -> frozenset[_RecordId]:
+    matches = [_RECORD_ID.fullmatch(word) for word in page.text(field).split()]
     if not all(matches):
         raise ClientError("the offsets in this form are invalid. Start again from the topic's page")
     return frozenset((int(each[1]), int(each[2])) for each in matches if each)
 
 
-def _runs_by_partition(places: list[_Place]) -> dict[int, str]:
-    grouped = groupby(sorted(places), key=lambda place: place[0])
+def _runs_by_partition(record_ids: list[_RecordId]) -> dict[int, str]:
+    grouped = groupby(sorted(record_ids), key=lambda record_id: record_id[0])
     return {partition: _runs([offset for _, offset in own]) for partition, own in grouped}
 
 

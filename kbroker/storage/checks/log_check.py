@@ -20,7 +20,7 @@ from kbroker.storage.segments.segment import Segment
 STEP_PAGES_MAX = 120
 
 
-class Place(NamedTuple):
+class BatchLocation(NamedTuple):
     """The location of a batch in a log."""
 
     base: int  # the base offset of the batch's segment
@@ -43,14 +43,14 @@ class LogCheck:
         log: PartitionLog,
         offset: int,
         size: float = inf,
-        hint: Place | None = None,
+        hint: BatchLocation | None = None,
         *,
         with_aborted: bool = False,
     ) -> None:
         self._with_aborted = with_aborted
         self.whole: bool | None = None  # whether the log is intact, or None until the check has ended
         self.stretch: Stretch | None = None  # the next byte range to verify
-        self.place = Place(0, 0, 0)  # where the next byte range to verify begins
+        self.location = BatchLocation(0, 0, 0)  # where the next byte range to verify begins
         self._steps = self._check(log, offset, size, hint)
         self.go_on(None)
 
@@ -66,7 +66,7 @@ class LogCheck:
             self.stretch, self.whole = None, end.value
 
     def _check(
-        self, log: PartitionLog, offset: int, size: float, hint: Place | None
+        self, log: PartitionLog, offset: int, size: float, hint: BatchLocation | None
     ) -> Generator[Stretch, Verified, bool]:
         is_complete = offset <= log.start and size == inf and (hint is None or not hint.position)
         damage_reports = log.damage_reports
@@ -76,31 +76,31 @@ class LogCheck:
         return is_whole
 
     def _stretches(
-        self, log: PartitionLog, offset: int, size: float, hint: Place | None
+        self, log: PartitionLog, offset: int, size: float, hint: BatchLocation | None
     ) -> Generator[Stretch, Verified, bool]:
         # Stop at the offset that is readable now. Otherwise the check might never end, because a log may grow faster
         # than it is checked.
         goal, suspected = log.readable, None
         while (offset := max(offset, log.start)) < min(goal, log.readable) and log.broken is None:
             segment, truncations = log.segments[segment_number(log, offset)], log.truncations
-            first = Place(segment.base, 0, segment.base)
+            first = BatchLocation(segment.base, 0, segment.base)
             if self._with_aborted:
                 if not (yield from _check_pages(log, segment, first)):
                     return False
                 if log.truncations != truncations or segment not in log.segments:
                     continue
             if hint is not None and hint.base == segment.base and hint.position <= segment.size:
-                self.place = hint
+                self.location = hint
             else:
-                self.place = _place_before(segment, offset) or first
+                self.location = _location_before(segment, offset) or first
             while True:
-                stretch = _stretch_at(log, segment, self.place)
+                stretch = _stretch_at(log, segment, self.location)
                 found = yield stretch
-                hinted, hint = self.place is hint and hint != first, None
+                hinted, hint = self.location is hint and hint != first, None
                 if not _is_unchanged(log, segment, truncations):
                     break  # the segment changed during the read, so look it up again
                 size -= found.position - stretch.position
-                self.place = Place(segment.base, found.position, found.offset)
+                self.location = BatchLocation(segment.base, found.position, found.offset)
                 if found.damage is None:
                     if size <= 0 or found.offset >= goal:
                         return True
@@ -108,10 +108,10 @@ class LogCheck:
                         offset = stretch.end
                         break
                 elif hinted:  # the hint may be wrong, so restart at the segment's beginning
-                    self.place = first
+                    self.location = first
                 # Read once more, because a single bad read does not prove damage.
-                elif suspected != self.place:
-                    suspected = self.place
+                elif suspected != self.location:
+                    suspected = self.location
                 else:
                     offsets = f"offsets {found.offset} to {max(found.offset, stretch.end - 1)} may be damaged"
                     log.damaged(Damaged(found.position, f"{stretch.path}: {found.damage}; {offsets}"))
@@ -124,7 +124,9 @@ def segment_number(log: PartitionLog, offset: int) -> int:
     return max(bisect_right(log.segments, offset, key=lambda segment: segment.base) - 1, 0)
 
 
-def _check_pages(log: PartitionLog, segment: Segment, place: Place) -> Generator[Stretch, Verified, bool]:
+def _check_pages(
+    log: PartitionLog, segment: Segment, location: BatchLocation
+) -> Generator[Stretch, Verified, bool]:
     """Yield the pages of a segment's `.txnindex` file for verification. Return False if damage was reported."""
     transactions, truncations = log.transactions, log.truncations
     pages = (
@@ -133,7 +135,7 @@ def _check_pages(log: PartitionLog, segment: Segment, place: Place) -> Generator
         else tuple(each for each in transactions.pages if each.base == segment.base)
     )
     for at in range(0, len(pages), STEP_PAGES_MAX):
-        found = yield _stretch_at(log, segment, place)._replace(pages=pages[at : at + STEP_PAGES_MAX])
+        found = yield _stretch_at(log, segment, location)._replace(pages=pages[at : at + STEP_PAGES_MAX])
         if not _is_unchanged(log, segment, truncations):
             break
         if found.damage is not None:
@@ -142,16 +144,16 @@ def _check_pages(log: PartitionLog, segment: Segment, place: Place) -> Generator
     return True
 
 
-def _place_before(segment: Segment, offset: int) -> Place | None:
+def _location_before(segment: Segment, offset: int) -> BatchLocation | None:
     """Return the location of an indexed batch before `offset`, or None if the index has none."""
     # Ignore errors and return None. The check then begins at the segment's start, and reports any damage itself.
     with suppress(Damaged, OSError):
         if offset > segment.base and (position := segment.indexed_position(offset - 1)):
-            return Place(segment.base, position, base_offset_at(segment.file, position))
+            return BatchLocation(segment.base, position, base_offset_at(segment.file, position))
     return None
 
 
-def _stretch_at(log: PartitionLog, segment: Segment, place: Place) -> Stretch:
+def _stretch_at(log: PartitionLog, segment: Segment, location: BatchLocation) -> Stretch:
     is_last = segment is log.segments[-1]
     # Check only the bytes that are already in the file. The check opens the file by its path, so it cannot see batches
     # in the in-memory write buffer (rule J11).
@@ -159,8 +161,8 @@ def _stretch_at(log: PartitionLog, segment: Segment, place: Place) -> Stretch:
     complete = not is_last or (log.readable == log.end and in_file >= segment.size)
     return Stretch(
         segment.paths[0],
-        place.position,
-        place.offset,
+        location.position,
+        location.offset,
         size=segment.size if complete else in_file,
         end=log.end if is_last else log.segments[segment_number(log, segment.base) + 1].base,
         complete=complete,

@@ -20,7 +20,7 @@ from kbroker.storage.job_failures import JobKind
 if TYPE_CHECKING:
     from kbroker.config import Settings
     from kbroker.seams import Disk
-    from kbroker.storage.checks.log_check import Place
+    from kbroker.storage.checks.log_check import BatchLocation
     from kbroker.storage.directory import LogDirectory
     from kbroker.storage.log import PartitionLog
 
@@ -117,17 +117,17 @@ class Scrubber:
             self._failures.clear(JobKind.SCRUB, emptied)
         if not names:
             return
-        first, place = names[0], None
+        first, location = names[0], None
         if not self.passes and (
-            saved := (yield from self._step(partial(_read_place, directory.disk, self._path)))
+            saved := (yield from self._step(partial(_read_location, directory.disk, self._path)))
         ):
-            first, place = saved
+            first, location = saved
         for tp in names:
             log = directory.logs.get(tp)
             if log is None or not log.size or tp < first:
                 continue
             try:
-                yield from self._check_log(log, place if tp == first else None)
+                yield from self._check_log(log, location if tp == first else None)
             except OSError as error:
                 logger.warning("log not scrubbed in this pass", partition=str(tp), error=str(error))
                 self._note_failure(log)
@@ -136,20 +136,20 @@ class Scrubber:
                 self._note_failure(log)
             else:
                 self._failures.clear(JobKind.SCRUB, tp)
-        yield from self._step(partial(_write_place, directory.disk, self._path, None))
+        yield from self._step(partial(_write_location, directory.disk, self._path, None))
 
     def _note_failure(self, log: PartitionLog) -> None:
         if not log.deleted:
             self._failures.add(JobKind.SCRUB, log.tp)
 
-    def _check_log(self, log: PartitionLog, resumed: Place | None) -> Steps[None]:
+    def _check_log(self, log: PartitionLog, resumed: BatchLocation | None) -> Steps[None]:
         # Imported lazily, because short-lived brokers such as test fixtures never reach the first pass.
-        from kbroker.storage.checks.log_check import LogCheck, Place, segment_number
+        from kbroker.storage.checks.log_check import BatchLocation, LogCheck, segment_number
         from kbroker.storage.checks.verification import READ_BYTES, verify
 
         disk, base = self._directory.disk, log.segments[segment_number(log, log.start)].base
-        place = resumed or Place(base, 0, base)
-        check = LogCheck(log, place.base, hint=place)
+        location = resumed or BatchLocation(base, 0, base)
+        check = LogCheck(log, location.base, hint=location)
         while (stretch := check.stretch) is not None:
             size = 1 + int(self._settings.kbroker_scrub_bytes_per_second * READ_SECONDS)
             found = yield from self._step(partial(verify, disk, stretch, size))
@@ -158,21 +158,21 @@ class Scrubber:
             check.go_on(found)
             if self._clock.monotonic() >= self._saved + SAVE_SECONDS:
                 self._saved = self._clock.monotonic()
-                yield from self._step(partial(_write_place, disk, self._path, (*log.tp, *check.place)))
+                yield from self._step(partial(_write_location, disk, self._path, (*log.tp, *check.location)))
 
 
-def _read_place(disk: Disk, path: str) -> tuple[TopicPartition, Place] | None:
-    from kbroker.storage.checks.log_check import Place
+def _read_location(disk: Disk, path: str) -> tuple[TopicPartition, BatchLocation] | None:
+    from kbroker.storage.checks.log_check import BatchLocation
 
     try:
         topic, *numbers = disk.read(path).decode().split()
         index, base, position, offset = map(int, numbers)
     except (OSError, ValueError):
         return None
-    return (TopicPartition(topic, index), Place(base, position, offset)) if position >= 0 else None
+    return (TopicPartition(topic, index), BatchLocation(base, position, offset)) if position >= 0 else None
 
 
-def _write_place(disk: Disk, path: str, fields: tuple[object, ...] | None) -> None:
+def _write_location(disk: Disk, path: str, fields: tuple[object, ...] | None) -> None:
     # Ignore errors, because the saved position is only a hint. Without it, scrubbing resumes at the first log.
     with suppress(OSError):
         if fields is not None:

@@ -60,7 +60,7 @@ LOOKED_THROUGH_BYTES_MAX = 16 << 20
 _CHECKSUM = Struct(">qI")
 
 
-class _Place(NamedTuple):
+class _WalkState(NamedTuple):
     """An offset of the log, and the transactions that are open there (producer id -> first offset)."""
 
     begun: dict[int, int]
@@ -91,7 +91,9 @@ class TransactionFiles:
         self._end = end
         # The log start offset, set by `load`. Damage below it affects no reader.
         self._start = 0
-        self._reached: _Place | None = None  # where the last `_walk` ended, so that the next can resume there
+        self._reached: _WalkState | None = (
+            None  # where the last `_walk` ended, so that the next can resume there
+        )
         self._skipped: dict[tuple[int, int], Skipped] = {}  # by base offset and file position
         self._unverified: set[int] = set()
 
@@ -350,10 +352,10 @@ class TransactionFiles:
 
         With `gaps`, missing offsets between batches do not count as damage.
         """
-        place = _Place(*self._snapshots.begun_at(start), is_exact=True)
-        if self._reached is not None and place.offset < self._reached.offset <= start:
-            place = self._reached
-        transactions, at, is_exact = Transactions(place.begun), place.offset, place.is_exact
+        state = _WalkState(*self._snapshots.begun_at(start), is_exact=True)
+        if self._reached is not None and state.offset < self._reached.offset <= start:
+            state = self._reached
+        transactions, at, is_exact = Transactions(state.begun), state.offset, state.is_exact
         for number, segment in enumerate(self._segments.all):
             segment_end = self._end_of(number)
             if segment_end <= at or segment.base >= end:
@@ -370,7 +372,7 @@ class TransactionFiles:
             yield from _note_batches(transactions, segment.file, position, segment.file.size, at, end)
             if not is_exact and segment_end > start:
                 self._unverified.add(segment.base)
-        self._reached = _Place(dict(transactions.open), max(at, end), is_exact)
+        self._reached = _WalkState(dict(transactions.open), max(at, end), is_exact)
         transactions.recent.delete_before(start)
         return transactions
 

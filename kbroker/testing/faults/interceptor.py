@@ -23,8 +23,8 @@ from kbroker.server.services import Services
 from kbroker.storage.segments.region import Region
 from kbroker.testing.faults.events import begin_rebalance
 from kbroker.testing.faults.notes import Arrival, End, Response
-from kbroker.testing.faults.places import Outline
 from kbroker.testing.faults.refusal import Refusal, errors_in
+from kbroker.testing.faults.resources import Outline
 from kbroker.testing.faults.rules import LOGIN_APIS, Action, Filter
 from kbroker.testing.faults.script import Script
 
@@ -48,10 +48,10 @@ class Interceptor:
 
     def _handle(self, handler: Handler, api: str, services: Services, call: Call, request: Any) -> Answer:
         outline = Outline(request, call.version, partial(_topic_name, services))
-        places = outline.places()
+        resources = outline.resources()
 
         def matches(chosen: Filter, action: Action) -> bool:
-            return chosen.matches(api, call.client_id, places) and (
+            return chosen.matches(api, call.client_id, resources) and (
                 action.kind != "error" or bool(Refusal(action.error, outline, chosen.covers).refused)
             )
 
@@ -62,7 +62,7 @@ class Interceptor:
             version=call.version,
             client_id=call.client_id,
             peer=cast(Connection, call.connection).peer,
-            places=places,
+            places=resources,
             body=_bytes_of(request, call.version),
             fault=None if action is None else str(action),
         )

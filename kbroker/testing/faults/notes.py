@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from kbroker.testing.faults.places import Place
+from kbroker.testing.faults.resources import RequestResource
 
 
 class Arrival(Struct, frozen=True, tag=True):
@@ -18,7 +18,7 @@ class Arrival(Struct, frozen=True, tag=True):
     version: int
     client_id: str | None
     peer: str  # the client's end of the connection, as host:port
-    places: list[Place]
+    places: list[RequestResource]
     body: bytes
     fault: str | None
 

@@ -21,7 +21,7 @@ from kbroker.protocol.messages import APIS, RESPONSES
 from kbroker.protocol.messages.share_fetch import AcknowledgedPartition
 from kbroker.protocol.wire import Message, Struct
 from kbroker.server.handlers.share_acknowledge import NO_LEADER
-from kbroker.testing.faults.places import Outline, Place
+from kbroker.testing.faults.resources import Outline, RequestResource
 
 MESSAGE = "a fault of the test"
 
@@ -58,9 +58,9 @@ def errors_in(struct: Struct) -> Iterator[int]:
 
 
 class Refusal:
-    """An injected error for the elements of one request, such as partitions, whose `Place` satisfies `chosen`."""
+    """An injected error for the elements of one request, such as partitions, whose `RequestResource` satisfies `chosen`."""
 
-    def __init__(self, code: ErrorCode, outline: Outline, chosen: Callable[[Place], bool]) -> None:
+    def __init__(self, code: ErrorCode, outline: Outline, chosen: Callable[[RequestResource], bool]) -> None:
         self._code = code
         self._outline = outline
         self._chosen = chosen
@@ -71,8 +71,8 @@ class Refusal:
         depth = len(self._path)
         self.refused = [
             elements[:depth]
-            for place, elements in outline.leaves()
-            if chosen(place) and len(elements) >= depth
+            for resource, elements in outline.leaves()
+            if chosen(resource) and len(elements) >= depth
         ]
 
     def cut_request(self) -> bool:
@@ -101,11 +101,11 @@ class Refusal:
             self._set_error(parent)
         return response
 
-    def _cut(self, parent: Any, lists: list[str], place: Place) -> None:
+    def _cut(self, parent: Any, lists: list[str], resource: RequestResource) -> None:
         """Remove the rejected elements below `parent`, and any element whose children were all removed."""
         kind, kept = self._path[-len(lists)].kind, []
         for element in getattr(parent, lists[0]) or ():
-            there = self._outline.within(place, kind, element)
+            there = self._outline.within(resource, kind, element)
             if lists[1:] and getattr(element, lists[1]):
                 self._cut(element, lists[1:], there)
                 if getattr(element, lists[1]):
@@ -114,10 +114,10 @@ class Refusal:
                 kept.append(element)
         setattr(parent, lists[0], kept)
 
-    def _is_refused(self, place: Place) -> bool:
+    def _is_refused(self, resource: RequestResource) -> bool:
         if self._path == self._outline.path:
-            return self._chosen(place)
-        return any(name_of(group, GROUP, self._version) == place.group for (group,) in self.refused)
+            return self._chosen(resource)
+        return any(name_of(group, GROUP, self._version) == resource.group for (group,) in self.refused)
 
     def _counterpart(self, parent: Struct, level: Level, element: Any) -> Struct:
         """Return the response element that corresponds to a request element. Add it to `parent` if it is missing."""

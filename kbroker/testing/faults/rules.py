@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS
-from kbroker.testing.faults.places import Place, kinds_named_by
+from kbroker.testing.faults.resources import RequestResource, kinds_named_by
 
 __tracebackhide__ = True  # makes pytest report an invalid argument at the test's own line
 
@@ -42,19 +42,21 @@ class Filter(Struct, frozen=True):
     transactional_id: str | None = None
     client_id: str | None = None
 
-    def matches(self, api: str, client_id: str | None, places: Iterable[Place]) -> bool:
-        """Return whether a request matches the API and client id, and one of its `places` matches the other fields."""
+    def matches(self, api: str, client_id: str | None, resources: Iterable[RequestResource]) -> bool:
+        """Return whether a request matches the API and client id, and one of its `resources` matches the other fields."""
         return (
-            self.api in (None, api) and self.client_id in (None, client_id) and any(map(self.covers, places))
+            self.api in (None, api)
+            and self.client_id in (None, client_id)
+            and any(map(self.covers, resources))
         )
 
-    def covers(self, place: Place) -> bool:
-        """Return whether one `Place` of a request matches the topic, partition, group and transactional id."""
+    def covers(self, resource: RequestResource) -> bool:
+        """Return whether one `RequestResource` of a request matches the topic, partition, group and transactional id."""
         return (
-            self.topic in (None, place.topic)
-            and self.partition in (None, place.partition)
-            and self.group in (None, place.group)
-            and self.transactional_id in (None, place.transactional_id)
+            self.topic in (None, resource.topic)
+            and self.partition in (None, resource.partition)
+            and self.group in (None, resource.group)
+            and self.transactional_id in (None, resource.transactional_id)
         )
 
     def keywords(self) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from kbroker.testing.faults.rules import API_KEYS, Filter
 # The printed timeline shows this many of the last lines, and at most as many earlier faults and events.
 LINES_MAX = 100
 # The maximum number of topics or partitions listed on one line. The rest are shown as a count.
-PLACES_MAX = 6
+SHOWN_PARTITIONS_MAX = 6
 # Clients send these requests periodically, so identical ones without a fault or error share one line with a count.
 _REPEATED_APIS = ("ApiVersions", "Fetch", "Heartbeat", "Metadata", "OffsetCommit")
 
@@ -94,8 +94,10 @@ class Request:
 
     def named(self, keyword: str) -> list[Any]:
         """Return the request's distinct values for a filter keyword, such as "topic" or "client_id"."""
-        places = self._arrival.places
-        values = [self.client_id] if keyword == "client_id" else [getattr(each, keyword) for each in places]
+        resources = self._arrival.places
+        values = (
+            [self.client_id] if keyword == "client_id" else [getattr(each, keyword) for each in resources]
+        )
         return [value for value in dict.fromkeys(values) if value is not None]
 
     def matches(self, chosen: Filter) -> bool:
@@ -111,15 +113,15 @@ class Request:
 
     def __str__(self) -> str:
         named = [f"{kind}={name}" for kind in ("group", "transactional_id") for name in self.named(kind)]
-        places = [
+        partitions = [
             topic + ("" if partition is None else f"-{partition}") + ("" if offset is None else f"@{offset}")
             for _, _, topic, partition, offset in self._arrival.places
             if topic is not None
         ]
-        if len(places) > PLACES_MAX:
-            places[PLACES_MAX:] = [f"and {len(places) - PLACES_MAX} more"]
+        if len(partitions) > SHOWN_PARTITIONS_MAX:
+            partitions[SHOWN_PARTITIONS_MAX:] = [f"and {len(partitions) - SHOWN_PARTITIONS_MAX} more"]
         fault = f"  <== {self.fault}" if self.fault else ""
-        return f"{' '.join([self.api, *named, *places])} -> {self._outcome()}{fault}"
+        return f"{' '.join([self.api, *named, *partitions])} -> {self._outcome()}{fault}"
 
     def __repr__(self) -> str:
         return f"<Request of {self.client_id!r}: {self}>"

@@ -9,7 +9,7 @@ import pytest
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import split_batches
 from kbroker.seams import FolderSyncFailed
-from kbroker.storage.checks.log_check import LogCheck, Place
+from kbroker.storage.checks.log_check import BatchLocation, LogCheck
 from kbroker.storage.checks.verification import verify
 from kbroker.storage.segments import read_check
 from kbroker.storage.segments.scan import Damaged, NotCached
@@ -298,7 +298,7 @@ def test_a_clean_check_removes_the_mark_again_if_a_power_cut_brings_it_back(dama
     assert not damaged.disk.exists(MARK)
 
 
-@pytest.mark.parametrize("arguments", [(8,), (0, 1), (0, float("inf"), Place(0, 3 * BATCH_BYTES, 6))])
+@pytest.mark.parametrize("arguments", [(8,), (0, 1), (0, float("inf"), BatchLocation(0, 3 * BATCH_BYTES, 6))])
 def test_a_check_of_a_part_of_the_log_keeps_the_mark(arguments):
     one = Stored()
     one.log.mark_damaged()

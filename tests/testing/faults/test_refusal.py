@@ -5,8 +5,8 @@ import pytest
 from kbroker.errors import ErrorCode
 from kbroker.protocol.codec import decode, encode
 from kbroker.protocol.messages import REQUESTS, RESPONSES
-from kbroker.testing.faults.places import Outline
 from kbroker.testing.faults.refusal import Refusal, errors_in
+from kbroker.testing.faults.resources import Outline
 from kbroker.testing.faults.rules import API_KEYS
 from tests.support.random_messages import FIRST_WITH_ERROR, filled
 

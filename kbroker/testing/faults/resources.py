@@ -1,4 +1,4 @@
-"""Extracts the groups, transactional ids, topics and partitions that a request refers to, as `Place` tuples.
+"""Extracts the groups, transactional ids, topics and partitions that a request refers to, as `RequestResource` tuples.
 
 For an API without an entry in `error_places.PATHS`, only the request's top-level fields are used.
 """
@@ -30,7 +30,7 @@ _RESOURCE_TYPES = {2: TOPIC, 32: GROUP}
 TopicNames = Callable[[bytes], str | None]  # maps a topic id to the topic's name
 
 
-class Place(NamedTuple):
+class RequestResource(NamedTuple):
     """A resource that a request refers to, such as a partition with its topic and group. Unspecified fields are None."""
 
     group: str | None = None
@@ -51,14 +51,14 @@ _MEANINGS = {KEY: (*_KEY_TYPES.values(),), RESOURCE: (*_RESOURCE_TYPES.values(),
 
 
 def kinds_named_by(api_key: int) -> set[str]:
-    """Return the `Place` fields that any version of an API's requests can set."""
+    """Return the `RequestResource` fields that any version of an API's requests can set."""
     kinds = {level.kind for path in PATHS.get(APIS[api_key][1], ()) for level in path}
     kinds.update(_OWN_FIELDS[field.name] for field in REQUESTS[api_key].FIELDS if field.name in _OWN_FIELDS)
     return {meaning for kind in kinds for meaning in _MEANINGS.get(kind, (kind,))}
 
 
 class Outline:
-    """The nested lists of one request, such as topics and partitions, with the `Place` that each element refers to."""
+    """The nested lists of one request, such as topics and partitions, with the `RequestResource` of each element."""
 
     def __init__(self, request: Any, version: int, topic_names: TopicNames) -> None:
         self.request = request
@@ -67,31 +67,31 @@ class Outline:
         fields = fields_of(type(request), version)
         paths = PATHS.get(APIS[request.API_KEY][1], ())
         self.path: Path = next((path for path in paths if path[0].request in fields), ())
-        self.top = Place()  # the group or transactional id that applies to the entire request
+        self.top = RequestResource()  # the group or transactional id that applies to the entire request
         for name in _OWN_FIELDS.keys() & fields.keys():
             self.top = self.within(self.top, _OWN_FIELDS[name], getattr(request, name))
 
-    def places(self) -> list[Place]:
-        """Return the places of the request's innermost elements, such as partitions. The list is never empty."""
-        return [place for place, _ in self.leaves()]
+    def resources(self) -> list[RequestResource]:
+        """Return the resources of the request's innermost elements, such as partitions. The list is never empty."""
+        return [resource for resource, _ in self.leaves()]
 
-    def leaves(self) -> Iterator[tuple[Place, tuple[Any, ...]]]:
-        """Yield the place of each innermost element, with the chain of elements that leads to it, outermost first."""
+    def leaves(self) -> Iterator[tuple[RequestResource, tuple[Any, ...]]]:
+        """Yield the resource of each innermost element, with the chain of elements that leads to it, outermost first."""
         return self._leaves(self.top, (), self.request)
 
     def _leaves(
-        self, place: Place, above: tuple[Any, ...], parent: Any
-    ) -> Iterator[tuple[Place, tuple[Any, ...]]]:
+        self, resource: RequestResource, above: tuple[Any, ...], parent: Any
+    ) -> Iterator[tuple[RequestResource, tuple[Any, ...]]]:
         level = self.path[len(above)] if len(above) < len(self.path) else None
         elements = getattr(parent, level.request) if level else None
         if level is None or not elements:
-            yield place, above
+            yield resource, above
             return
         for element in elements:
-            yield from self._leaves(self.within(place, level.kind, element), (*above, element), element)
+            yield from self._leaves(self.within(resource, level.kind, element), (*above, element), element)
 
-    def within(self, place: Place, kind: str, element: Any) -> Place:
-        """Return the place of an element of the request or its response, whose parent is at `place`."""
+    def within(self, resource: RequestResource, kind: str, element: Any) -> RequestResource:
+        """Return the resource of an element of the request or its response, whose parent refers to `resource`."""
         name = name_of(element, kind, self.version)
         if kind == TOPIC and not name and getattr(element, "topic_id", ZERO_UUID) != ZERO_UUID:
             name = self._topic_names(element.topic_id)
@@ -101,6 +101,6 @@ class Outline:
         elif kind == RESOURCE:
             meaning = _RESOURCE_TYPES.get(element.resource_type)
         if meaning is None or kind == MARKER:
-            return place
+            return resource
         offset = next((getattr(element, each) for each in _OFFSET_FIELDS if hasattr(element, each)), None)
-        return place._replace(offset=offset, **{meaning: name})
+        return resource._replace(offset=offset, **{meaning: name})
