@@ -71,7 +71,7 @@ def _fill(cluster: Cluster) -> None:
     generator.pipelined(
         cluster.leaders("bulk"),
         [frames.produce("bulk", partition, batch) for partition in range(BULK_PARTITIONS)],
-        answer_size=frames.produce_answer_size("bulk"),
+        response_size=frames.produce_response_size("bulk"),
         depth=IN_FLIGHT,
         seconds=BALANCE_SECONDS_MAX,
         requests_max=BULK_BYTES // REQUEST_SIZE,

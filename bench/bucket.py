@@ -101,7 +101,7 @@ def _load(bench: Bench, peer: Peer, key: str) -> int:
     with bench.page_cache(), peer.plain.connect() as sock, disk_beside(bench, peer, key, fsync=True):
 
         def receive() -> None:
-            while len(delays) < count and not frames.produce_error(TOPIC, client.read_answer(sock)):
+            while len(delays) < count and not frames.produce_error(TOPIC, client.read_response(sock)):
                 delays.append(time.perf_counter() - due_times.popleft())
 
         receiver = threading.Thread(target=receive)

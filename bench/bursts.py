@@ -132,7 +132,7 @@ def _fill(leaders: list[Address], size: int) -> None:
     generator.pipelined(
         leaders,
         [frames.produce(BULK, partition, batch) for partition in range(len(leaders))],
-        answer_size=frames.produce_answer_size(BULK),
+        response_size=frames.produce_response_size(BULK),
         depth=IN_FLIGHT,
         seconds=WAIT_S_MAX,
         requests_max=size // len(batch),
@@ -170,7 +170,7 @@ def _producing(address: Address) -> Iterator[list[float]]:
             while not (delays and over.is_set()):
                 sent = time.perf_counter()
                 sock.sendall(frame)
-                if error := frames.produce_error(BESIDE, client.read_answer(sock)):
+                if error := frames.produce_error(BESIDE, client.read_response(sock)):
                     raise RuntimeError(f"Produce answered error {error}")
                 took = time.perf_counter() - sent
                 due = 1 + int(took * RECORDS_PER_SECOND)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from bench import frames
 
-ANSWER_S_MAX = 60
+RESPONSE_S_MAX = 60
 UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE, NOT_LEADER, TOPIC_EXISTS = 3, 5, 6, 36
 
 
@@ -23,7 +23,7 @@ class Address:
 
     def connect(self) -> socket.socket:
         """A connected, blocking socket."""
-        sock = socket.create_connection(("127.0.0.1", self.port), timeout=ANSWER_S_MAX)
+        sock = socket.create_connection(("127.0.0.1", self.port), timeout=RESPONSE_S_MAX)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self.tls is not None:
             return self.tls.wrap_socket(sock, server_hostname="localhost")
@@ -43,10 +43,10 @@ def wait_in_kernel(sock: socket.socket, seconds: int) -> None:
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", seconds, 0))
 
 
-def read_answer(sock: socket.socket) -> bytes:
+def read_response(sock: socket.socket) -> bytes:
     """One answer, its size field included."""
-    answer = read_exactly(sock, 4)
-    return answer + read_exactly(sock, int.from_bytes(answer, "big"))
+    response = read_exactly(sock, 4)
+    return response + read_exactly(sock, int.from_bytes(response, "big"))
 
 
 def read_exactly(sock: socket.socket, size: int) -> bytes:
@@ -63,7 +63,7 @@ def ask(address: Address, frame: bytes) -> bytes:
     """One request on a connection of its own."""
     with address.connect() as sock:
         sock.sendall(frame)
-        return read_answer(sock)
+        return read_response(sock)
 
 
 def create_topics(address: Address, topics: dict[str, int], configs: dict[str, str] | None = None) -> float:
@@ -81,7 +81,7 @@ def create_topic(
 ) -> None:
     """Create a topic and wait until all its partitions answer."""
     create_topics(address, {topic: partitions}, configs)
-    deadline = time.monotonic() + ANSWER_S_MAX
+    deadline = time.monotonic() + RESPONSE_S_MAX
     while True:
         try:
             ends(address, topic, partitions)

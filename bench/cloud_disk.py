@@ -31,10 +31,10 @@ COMMAND_S_MAX = 120
 
 # From <linux/fuse.h>, version 7.31.
 _GETATTR, _SETATTR, _OPEN, _READ, _WRITE, _STATFS, _RELEASE, _INIT = 3, 4, 14, 15, 16, 17, 18, 26
-_UNANSWERED = frozenset({2, 36, 42})  # FORGET, INTERRUPT, BATCH_FORGET
+_WITHOUT_RESPONSE = frozenset({2, 36, 42})  # FORGET, INTERRUPT, BATCH_FORGET
 _FEATURES = 1 << 0 | 1 << 5 | 1 << 15 | 1 << 22  # ASYNC_READ, BIG_WRITES, ASYNC_DIO, MAX_PAGES
 _REQUEST = struct.Struct("=4xIQ24xQQI20x")  # opcode and id; of a read or write also handle, offset and size
-_ANSWER = struct.Struct("=IiQ")  # length, error, id
+_RESPONSE_HEADER = struct.Struct("=IiQ")  # length, error, id
 _WRITE_BYTES_MAX = 1 << 20
 _REQUESTS_MAX = 1_000
 
@@ -96,7 +96,7 @@ class _Server:
         self._request = memoryview(bytearray(_WRITE_BYTES_MAX + mmap.PAGESIZE))
         self._queue = DiskQueue()
         self._queued: deque[tuple[float, int, bytes | memoryview]] = deque()  # time, id and body of answers
-        self._fixed_answers = _fixed_answers(size)
+        self._fixed_responses = _fixed_responses(size)
         self._fd = os.open("/dev/fuse", os.O_RDWR)
         options = f"fd={self._fd},rootmode={stat.S_IFREG:o},user_id=0,group_id=0".encode()
         if ctypes.CDLL(None, use_errno=True).mount(b"cloud-disk", os.fsencode(path), b"fuse", 0, options):
@@ -109,7 +109,7 @@ class _Server:
             while True:
                 now = time.monotonic()
                 if queued and queued[0][0] <= now:
-                    self._answer(*queued.popleft()[1:])
+                    self._respond(*queued.popleft()[1:])
                 elif not queued or select.select([self._fd], [], [], queued[0][0] - now)[0]:
                     self._take_request()
         except OSError as error:
@@ -124,16 +124,18 @@ class _Server:
             self._queued.append((self._queue.done_at(time.monotonic(), size), request_id, body))
             if opcode == _WRITE:
                 self._bytes[at : at + size] = self._request[_REQUEST.size : length]
-        elif opcode in self._fixed_answers:
-            self._answer(request_id, self._fixed_answers[opcode])
-        elif opcode not in _UNANSWERED:
-            self._answer(request_id, b"", errno.ENOSYS)
+        elif opcode in self._fixed_responses:
+            self._respond(request_id, self._fixed_responses[opcode])
+        elif opcode not in _WITHOUT_RESPONSE:
+            self._respond(request_id, b"", errno.ENOSYS)
 
-    def _answer(self, request_id: int, body: bytes | memoryview, error: int = 0) -> None:
-        os.writev(self._fd, [_ANSWER.pack(_ANSWER.size + len(body), -error, request_id), body])
+    def _respond(self, request_id: int, body: bytes | memoryview, error: int = 0) -> None:
+        os.writev(
+            self._fd, [_RESPONSE_HEADER.pack(_RESPONSE_HEADER.size + len(body), -error, request_id), body]
+        )
 
 
-def _fixed_answers(size: int) -> dict[int, bytes]:
+def _fixed_responses(size: int) -> dict[int, bytes]:
     valid_s, inode, links, block = 1 << 20, 1, 1, 4096
     attributes = struct.pack("=Q8xQQ44xII12xI4x", valid_s, inode, size, stat.S_IFREG | 0o600, links, block)
     limits = (_REQUESTS_MAX, _REQUESTS_MAX, _WRITE_BYTES_MAX, _WRITE_BYTES_MAX // mmap.PAGESIZE)

@@ -205,11 +205,11 @@ def produced(
 ) -> Run:
     """Pipelined produce to every partition; afterwards every acknowledged record must be in the log."""
     sent = [frames.produce(name, p, batch.data) for p in range(PARTITIONS)]
-    size = frames.produce_answer_size(name)
+    size = frames.produce_response_size(name)
     before = client.ends(address, name, PARTITIONS)
     check_produce(address, name, sent[0])
     run = generator.pipelined(
-        address, sent, answer_size=size, depth=depth, seconds=seconds, requests_max=requests_max
+        address, sent, response_size=size, depth=depth, seconds=seconds, requests_max=requests_max
     )
     grown = sum(client.ends(address, name, PARTITIONS)) - sum(before)
     if grown != (run.requests + 1) * batch.records:
@@ -219,11 +219,11 @@ def produced(
 
 def check_produce(address: Address, name: str, frame: bytes) -> None:
     """One request, looked at closely, before many are only counted."""
-    answer = client.ask(address, frame)
-    if error := frames.produce_error(name, answer):
+    response = client.ask(address, frame)
+    if error := frames.produce_error(name, response):
         raise RuntimeError(f"Produce answered error {error}")
-    if len(answer) != frames.produce_answer_size(name):
-        raise RuntimeError(f"an unexpected Produce answer: {answer.hex()}")
+    if len(response) != frames.produce_response_size(name):
+        raise RuntimeError(f"an unexpected Produce answer: {response.hex()}")
 
 
 def fetch_plan(address: Address, name: str, batch: frames.Batch) -> list[list[bytes]]:
@@ -250,7 +250,7 @@ def warm(peer: Peer, seconds: float) -> None:
     batch, small = frames.batch_of_size(REQUEST_SIZE, 1024), frames.batch(100, 100)
     until = time.monotonic() + seconds
     with topic(peer, "warm", PARTITIONS) as name:
-        size = frames.produce_answer_size(name)
+        size = frames.produce_response_size(name)
         first = True
         while first or time.monotonic() < until:
             # The fetches need over 1 MiB in each partition, which a cold broker that syncs may not write in a second.
@@ -261,7 +261,7 @@ def warm(peer: Peer, seconds: float) -> None:
             produced(peer.plain, name, small, seconds=0.5, requests_max=5_000)
             for connections in (1, 16):
                 sent = sync_frames(name, connections)
-                generator.round_trips(peer.plain, sent, answer_size=size, seconds=0.5)
+                generator.round_trips(peer.plain, sent, response_size=size, seconds=0.5)
             first = False
 
 
@@ -300,8 +300,8 @@ def synced(bench: Bench, peer: Peer, name: str, key: str, sent: list[bytes]) -> 
     before = sum(client.ends(peer.plain, name, PARTITIONS))
     check_produce(peer.plain, name, sent[0])
     meter = Meter(peer)
-    size = frames.produce_answer_size(name)
-    run = generator.round_trips(peer.plain, sent, answer_size=size, seconds=bench.seconds)
+    size = frames.produce_response_size(name)
+    run = generator.round_trips(peer.plain, sent, response_size=size, seconds=bench.seconds)
     bench.put(peer.name, key, run.requests / run.seconds)
     bench.put(peer.name, f"{key}_cpu", meter.cpu_s() / run.requests * 1e6)
     bench.put_run(peer.name, key, run)

@@ -80,14 +80,14 @@ def fill(
             sock.sendall(frames.produce(topic, 0, batch))
             open_ += 1
             if open_ == IN_FLIGHT:
-                _answered(sock, topic)
+                _await_response(sock, topic)
                 open_ -= 1
         for _ in range(open_):
-            _answered(sock, topic)
+            _await_response(sock, topic)
 
 
-def _answered(sock, topic: str) -> None:  # type: ignore[no-untyped-def]
-    if error := frames.produce_error(topic, client.read_answer(sock)):
+def _await_response(sock, topic: str) -> None:  # type: ignore[no-untyped-def]
+    if error := frames.produce_error(topic, client.read_response(sock)):
         raise RuntimeError(f"Produce answered error {error}")
 
 
@@ -115,7 +115,7 @@ def probe(address: client.Address, over, *, seconds: float) -> float:  # type: i
             time.sleep(max(0.0, due - time.perf_counter()))
             sent = time.perf_counter()
             sock.sendall(frame)
-            _answered(sock, "beside")
+            _await_response(sock, "beside")
             took.append(time.perf_counter() - sent)
             due = max(due, time.perf_counter() - 0.1)
     took.sort()

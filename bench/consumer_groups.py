@@ -41,13 +41,13 @@ class Member:
         body = self._names + struct.pack(">i", self.epoch) + NULL * 2 + fields + b"\0"
         return frame(CONSUMER_GROUP_HEARTBEAT, 1, body, flexible=True)
 
-    def take(self, answer: bytes) -> bool:
+    def take(self, response: bytes) -> bool:
         """Follow an answer, and tell whether it had no news."""
-        if error := struct.unpack_from(">h", answer, 13)[0]:
+        if error := struct.unpack_from(">h", response, 13)[0]:
             raise RuntimeError(f"a heartbeat got error {error}")
-        at = 16 + answer[16]  # behind the member id
-        before, (self.epoch, interval_ms, assigns) = self.epoch, struct.unpack_from(">iib", answer, at)
-        self._owned = answer[at + 9 : -2] if assigns > 0 else NULL
+        at = 16 + response[16]  # behind the member id
+        before, (self.epoch, interval_ms, assigns) = self.epoch, struct.unpack_from(">iib", response, at)
+        self._owned = response[at + 9 : -2] if assigns > 0 else NULL
         return (before, INTERVAL_MS, NULL) == (self.epoch, interval_ms, self._owned)
 
 
@@ -88,13 +88,15 @@ def _heartbeats(bench: Bench, peer: Peer, socks: list[socket.socket]) -> None:
     members = [Member(f"beats-{number}", "m", ["beats"]) for number in range(MEMBERS)]
     _settle(socks, members)
     sent = [member.request() for member in members]
-    answer = client.ask(peer.plain, sent[0])
+    response = client.ask(peer.plain, sent[0])
     warm_seconds = bench.seconds * (8 if peer.name == "kafka" else 0.5)
-    group_load.by_the_clock(socks, sent, answer=answer, per_second=2 * BEATS_PER_SECOND, seconds=warm_seconds)
+    group_load.by_the_clock(
+        socks, sent, response=response, per_second=2 * BEATS_PER_SECOND, seconds=warm_seconds
+    )
     for _ in range(bench.rounds):
         meter = Meter(peer)
         run = group_load.by_the_clock(
-            socks, sent, answer=answer, per_second=BEATS_PER_SECOND, seconds=bench.seconds
+            socks, sent, response=response, per_second=BEATS_PER_SECOND, seconds=bench.seconds
         )
         bench.put(peer.name, "heartbeat_cpu", meter.cpu_s() / run.requests * 1e6)
         bench.put_run(peer.name, "heartbeat_cpu", run)
@@ -112,4 +114,4 @@ def _settle(socks: list[socket.socket], members: list[Member]) -> None:
             turn = list(zip(socks, members[at : at + len(socks)], strict=False))
             for sock, member in turn:
                 sock.sendall(member.request())
-            settled += [member.take(client.read_answer(sock)) for sock, member in turn]
+            settled += [member.take(client.read_response(sock)) for sock, member in turn]

@@ -118,16 +118,16 @@ def produce(topic: str, partition: int, records: bytes, *, acks: int = ACKS_ALL)
     return frame(PRODUCE, 9, body, flexible=True)
 
 
-def produce_answer_size(topic: str) -> int:
+def produce_response_size(topic: str) -> int:
     """How long a Produce v9 answer without an error text is, its size field included."""
     name = len(compact(topic.encode()))
     return 4 + 4 + 1 + 1 + name + 1 + (4 + 2 + 8 + 8 + 8 + 1 + 1 + 1) + 1 + 4 + 1
 
 
-def produce_error(topic: str, answer: bytes) -> int:
+def produce_error(topic: str, response: bytes) -> int:
     """The error code in a Produce v9 answer."""
     at = 4 + 4 + 1 + 1 + len(compact(topic.encode())) + 1 + 4
-    return int(struct.unpack_from(">h", answer, at)[0])
+    return int(struct.unpack_from(">h", response, at)[0])
 
 
 def fetch(
@@ -146,19 +146,19 @@ def set_fetch_offset(frame: bytearray, offset: int) -> None:
     struct.pack_into(">q", frame, len(frame) - FETCH_OFFSET_FROM_END, offset)
 
 
-def fetched(topic: str, answer: bytes | bytearray | memoryview) -> Fetched:
+def fetched(topic: str, response: bytes | bytearray | memoryview) -> Fetched:
     """What a Fetch v12 answer says about its partition."""
     at = 4 + 4 + 1 + (4 + 2 + 4) + 1 + len(compact(topic.encode())) + 1
-    _, error, high_watermark, _, _ = struct.unpack_from(">ihqqq", answer, at)
+    _, error, high_watermark, _, _ = struct.unpack_from(">ihqqq", response, at)
     at += 4 + 2 + 24
-    if answer[at] > 1:
+    if response[at] > 1:
         raise ValueError("aborted transactions: not expected here")
     at += 1 + 4
     size, shift = 0, 0
     while True:
-        size |= (answer[at] & 0x7F) << shift
+        size |= (response[at] & 0x7F) << shift
         at, shift = at + 1, shift + 7
-        if answer[at - 1] < 0x80:
+        if response[at - 1] < 0x80:
             break
     return Fetched(error, high_watermark, max(size - 1, 0))
 
@@ -189,14 +189,14 @@ def create_topics(
     return frame(CREATE_TOPICS, 4, body + struct.pack(">ib", 60_000, 0), flexible=False)
 
 
-def create_topics_errors(answer: bytes) -> dict[str, tuple[int, str]]:
+def create_topics_errors(response: bytes) -> dict[str, tuple[int, str]]:
     """name -> (error, text) of the topics that a CreateTopics v4 answer refuses."""
-    (count,) = struct.unpack_from(">i", answer, 12)
+    (count,) = struct.unpack_from(">i", response, 12)
     at, refused = 16, {}
     for _ in range(count):
-        name, at = read_string(answer, at)
-        (error,) = struct.unpack_from(">h", answer, at)
-        text, at = read_string(answer, at + 2)
+        name, at = read_string(response, at)
+        (error,) = struct.unpack_from(">h", response, at)
+        text, at = read_string(response, at + 2)
         if error:
             refused[name] = (error, text)
     return refused
@@ -210,10 +210,10 @@ def alter_configs(kind: int, resource: str, values: dict[str, str]) -> bytes:
     return frame(INCREMENTAL_ALTER_CONFIGS, 0, body + b"\x00", flexible=False)
 
 
-def alter_configs_error(answer: bytes) -> tuple[int, str]:
+def alter_configs_error(response: bytes) -> tuple[int, str]:
     """(error, text) of the one resource in an IncrementalAlterConfigs v0 answer."""
-    (error,) = struct.unpack_from(">h", answer, 16)
-    return error, read_string(answer, 18)[0]
+    (error,) = struct.unpack_from(">h", response, 16)
+    return error, read_string(response, 18)[0]
 
 
 def delete_topics(names: list[str]) -> bytes:
@@ -229,13 +229,13 @@ def list_ends(topic: str, partitions: int) -> bytes:
     return frame(LIST_OFFSETS, 4, body, flexible=False)
 
 
-def ends(answer: bytes, *, skip_errors: bool = False) -> list[int]:
+def ends(response: bytes, *, skip_errors: bool = False) -> list[int]:
     """The offsets in a ListOffsets v4 answer, in partition order."""
-    _, at = read_string(answer, 16)
-    (count,) = struct.unpack_from(">i", answer, at)
+    _, at = read_string(response, 16)
+    (count,) = struct.unpack_from(">i", response, at)
     found: dict[int, int] = {}
     for i in range(count):
-        partition, error, _, offset = struct.unpack_from(">ihqq", answer, at + 4 + 26 * i)
+        partition, error, _, offset = struct.unpack_from(">ihqq", response, at + 4 + 26 * i)
         if not error:
             found[partition] = offset
         elif not skip_errors:
@@ -253,28 +253,28 @@ def metadata(topic: str) -> bytes:
     return frame(METADATA, 4, struct.pack(">i", 1) + string(topic.encode()) + b"\x00", flexible=False)
 
 
-def read_metadata(answer: bytes) -> Metadata:
+def read_metadata(response: bytes) -> Metadata:
     """Read a Metadata v4 answer."""
-    (brokers,), at = struct.unpack_from(">i", answer, 12), 16
+    (brokers,), at = struct.unpack_from(">i", response, 12), 16
     for _ in range(brokers):
-        _, at = read_string(answer, at + 4)  # id, host
-        _, at = read_string(answer, at + 4)  # port, rack
-    _, at = read_string(answer, at)  # cluster id
-    (controller,) = struct.unpack_from(">i", answer, at)
-    _, at = read_string(answer, at + 10)  # one topic: error, name
-    (count,), at = struct.unpack_from(">i", answer, at + 1), at + 5
+        _, at = read_string(response, at + 4)  # id, host
+        _, at = read_string(response, at + 4)  # port, rack
+    _, at = read_string(response, at)  # cluster id
+    (controller,) = struct.unpack_from(">i", response, at)
+    _, at = read_string(response, at + 10)  # one topic: error, name
+    (count,), at = struct.unpack_from(">i", response, at + 1), at + 5
     leaders, in_sync = [-1] * count, [0] * count
     for _ in range(count):
-        _, index, leader, replicas = struct.unpack_from(">hiii", answer, at)
-        (members,) = struct.unpack_from(">i", answer, at + 14 + 4 * replicas)
+        _, index, leader, replicas = struct.unpack_from(">hiii", response, at)
+        (members,) = struct.unpack_from(">i", response, at + 14 + 4 * replicas)
         leaders[index], in_sync[index] = leader, members
         at += 18 + 4 * (replicas + members)
     return Metadata(brokers, controller, leaders, in_sync)
 
 
-def read_string(answer: bytes, at: int) -> tuple[str, int]:
+def read_string(response: bytes, at: int) -> tuple[str, int]:
     """A string, "" for null, and the position after it."""
-    (size,) = struct.unpack_from(">h", answer, at)
+    (size,) = struct.unpack_from(">h", response, at)
     if size < 0:
         return "", at + 2
-    return answer[at + 2 : at + 2 + size].decode(), at + 2 + size
+    return response[at + 2 : at + 2 + size].decode(), at + 2 + size

@@ -116,23 +116,25 @@ def _produce_one_to_each(address: Address, names: list[str], partitions: int) ->
         for name in names:
             for partition in range(partitions):
                 sock.sendall(frames.produce(name, partition, record))
-                if error := frames.produce_error(name, client.read_answer(sock)):
+                if error := frames.produce_error(name, client.read_response(sock)):
                     raise RuntimeError(f"Produce answered error {error}")
 
 
 def _scaling_step(bench: Bench, peer: Peer, step: str) -> None:
     sent = frames.produce("used", 0, frames.batch(1, 100).data)
     check_produce(peer.plain, "used", sent)
-    size = frames.produce_answer_size("used")
+    size = frames.produce_response_size("used")
     # One batch, whatever follows it: the answer then has one length.
     asked = frames.fetch("used", 0, 0, max_bytes=1)
     fetched_size = len(client.ask(peer.plain, asked))
     for _ in range(bench.rounds):
         meter = Meter(peer)
-        run = generator.round_trips(peer.plain, [sent] * 16, answer_size=size, seconds=bench.seconds)
+        run = generator.round_trips(peer.plain, [sent] * 16, response_size=size, seconds=bench.seconds)
         bench.put(peer.name, f"request_at_{step}", meter.cpu_s() / run.requests * 1e6)
         meter = Meter(peer)
-        run = generator.round_trips(peer.plain, [asked] * 16, answer_size=fetched_size, seconds=bench.seconds)
+        run = generator.round_trips(
+            peer.plain, [asked] * 16, response_size=fetched_size, seconds=bench.seconds
+        )
         bench.put(peer.name, f"fetch_at_{step}", meter.cpu_s() / run.requests * 1e6)
 
 

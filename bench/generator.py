@@ -13,7 +13,7 @@ from collections import deque
 from dataclasses import dataclass
 
 from bench import frames
-from bench.client import Address, read_answer, read_exactly, wait_in_kernel
+from bench.client import Address, read_exactly, read_response, wait_in_kernel
 
 AGAIN = (BlockingIOError, InterruptedError)
 
@@ -87,7 +87,7 @@ def pipelined(
     address: Address | list[Address],
     sent_frames: list[bytes],
     *,
-    answer_size: int,
+    response_size: int,
     depth: int,
     seconds: float,
     requests_max: int,
@@ -99,16 +99,16 @@ def pipelined(
         sock = to.connect()
         pipes[sock.fileno()] = Pipe(sock, frame, depth)
     try:
-        return _pipelined(pipes, answer_size, seconds, requests_max)
+        return _pipelined(pipes, response_size, seconds, requests_max)
     finally:
         for pipe in pipes.values():
             pipe.sock.close()
 
 
-def _pipelined(pipes: dict[int, Pipe], answer_size: int, seconds: float, requests_max: int) -> Run:
+def _pipelined(pipes: dict[int, Pipe], response_size: int, seconds: float, requests_max: int) -> Run:
     inbox = bytearray(64 << 10)
     read, write = select.EPOLLIN, select.EPOLLIN | select.EPOLLOUT
-    answered = 0
+    completed = 0
     asked = sum(pipe.in_flight for pipe in pipes.values())
     with select.epoll() as epoll:
         watch = Stopwatch()
@@ -116,17 +116,17 @@ def _pipelined(pipes: dict[int, Pipe], answer_size: int, seconds: float, request
         for fd, pipe in pipes.items():
             pipe.push()
             epoll.register(fd, write if pipe.blocked else read)
-        while answered < asked:
+        while completed < asked:
             ready = epoll.poll(SILENCE_S_MAX)
             if not ready:
-                raise TimeoutError(f"no answer for {SILENCE_S_MAX} s, {asked - answered} requests open")
+                raise TimeoutError(f"no answer for {SILENCE_S_MAX} s, {asked - completed} requests open")
             more = asked < requests_max and time.perf_counter() < until
             for fd, events in ready:
                 pipe = pipes[fd]
                 was_blocked = pipe.blocked
                 if events != select.EPOLLOUT:
-                    done = _take_answers(pipe, inbox, answer_size)
-                    answered += done
+                    done = _take_responses(pipe, inbox, response_size)
+                    completed += done
                     if more:
                         pipe.owed += done * pipe.frame_size
                         asked += done
@@ -135,53 +135,53 @@ def _pipelined(pipes: dict[int, Pipe], answer_size: int, seconds: float, request
                 if pipe.blocked != was_blocked:
                     epoll.modify(fd, write if pipe.blocked else read)
         size = sum(pipe.frame_size for pipe in pipes.values()) // len(pipes)
-        return watch.run(answered, answered * size)
+        return watch.run(completed, completed * size)
 
 
-def _take_answers(pipe: Pipe, inbox: bytearray, answer_size: int) -> int:
+def _take_responses(pipe: Pipe, inbox: bytearray, response_size: int) -> int:
     try:
         size = pipe.sock.recv_into(inbox)
     except AGAIN:
         return 0
     if not size:
         raise ConnectionError("the broker closed the connection")
-    done, pipe.partial = divmod(pipe.partial + size, answer_size)
+    done, pipe.partial = divmod(pipe.partial + size, response_size)
     return done
 
 
 def round_trips(
-    address: Address | list[Address], sent_frames: list[bytes], *, answer_size: int, seconds: float
+    address: Address | list[Address], sent_frames: list[bytes], *, response_size: int, seconds: float
 ) -> Run:
     """One connection per frame, one request in flight on each."""
     socks = [to.connect() for to in _each(address, len(sent_frames))]
     try:
         if len(socks) == 1:
-            return _one_by_one(socks[0], sent_frames[0], answer_size, seconds)
-        return _side_by_side(dict(zip(socks, sent_frames, strict=True)), answer_size, seconds)
+            return _one_by_one(socks[0], sent_frames[0], response_size, seconds)
+        return _side_by_side(dict(zip(socks, sent_frames, strict=True)), response_size, seconds)
     finally:
         for sock in socks:
             sock.close()
 
 
-def _one_by_one(sock: socket.socket, frame: bytes, answer_size: int, seconds: float) -> Run:
+def _one_by_one(sock: socket.socket, frame: bytes, response_size: int, seconds: float) -> Run:
     send, receive, clock = sock.send, sock.recv, time.perf_counter
     wait_in_kernel(sock, SILENCE_S_MAX)
-    answered = 0
+    completed = 0
     watch = Stopwatch()
     until = watch.wall + seconds
     while clock() < until:
         send(frame)
-        answer = receive(4096)
-        if len(answer) != answer_size:
-            _finish(sock, answer, answer_size)
-        answered += 1
-    return watch.run(answered, answered * len(frame))
+        response = receive(4096)
+        if len(response) != response_size:
+            _finish(sock, response, response_size)
+        completed += 1
+    return watch.run(completed, completed * len(frame))
 
 
-def _side_by_side(socks: dict[socket.socket, bytes], answer_size: int, seconds: float) -> Run:
+def _side_by_side(socks: dict[socket.socket, bytes], response_size: int, seconds: float) -> Run:
     calls = {sock.fileno(): (sock, sock.send, sock.recv, frame) for sock, frame in socks.items()}
     clock = time.perf_counter
-    answered = asked = 0
+    completed = asked = 0
     with select.epoll() as epoll:
         for fd, (sock, _, _, _) in calls.items():
             wait_in_kernel(sock, SILENCE_S_MAX)
@@ -191,28 +191,28 @@ def _side_by_side(socks: dict[socket.socket, bytes], answer_size: int, seconds: 
         for _, send, _, frame in calls.values():
             send(frame)
             asked += 1
-        while answered < asked:
+        while completed < asked:
             ready = epoll.poll(SILENCE_S_MAX)
             if not ready:
-                raise TimeoutError(f"no answer for {SILENCE_S_MAX} s, {asked - answered} requests open")
+                raise TimeoutError(f"no answer for {SILENCE_S_MAX} s, {asked - completed} requests open")
             more = clock() < until
             for fd, _ in ready:
                 sock, send, receive, frame = calls[fd]
-                answer = receive(4096)
-                if len(answer) != answer_size:
-                    _finish(sock, answer, answer_size)
-                answered += 1
+                response = receive(4096)
+                if len(response) != response_size:
+                    _finish(sock, response, response_size)
+                completed += 1
                 if more:
                     send(frame)
                     asked += 1
-        return watch.run(answered, answered * len(frame))
+        return watch.run(completed, completed * len(frame))
 
 
-def _finish(sock: socket.socket, answer: bytes, answer_size: int) -> None:
+def _finish(sock: socket.socket, response: bytes, response_size: int) -> None:
     """The rest of an answer that came in pieces."""
-    if not 0 < len(answer) < answer_size:
-        raise ConnectionError(f"an answer of {len(answer)} bytes where {answer_size} were expected")
-    read_exactly(sock, answer_size - len(answer))
+    if not 0 < len(response) < response_size:
+        raise ConnectionError(f"an answer of {len(response)} bytes where {response_size} were expected")
+    read_exactly(sock, response_size - len(response))
 
 
 class Reader:
@@ -247,7 +247,7 @@ def fetches(address: Address, asked: list[list[bytes]], *, seconds: float) -> Ru
 
 def _fetches(readers: dict[int, Reader], seconds: float) -> Run:
     inbox = memoryview(bytearray(INBOX))
-    answered = total = 0
+    completed = total = 0
     with select.epoll() as epoll:
         for fd in readers:
             epoll.register(fd, select.EPOLLIN)
@@ -266,12 +266,12 @@ def _fetches(readers: dict[int, Reader], seconds: float) -> Run:
                 size, whole = _take_fetched(reader, inbox)
                 total += size
                 if whole:
-                    answered += 1
+                    completed += 1
                     if more:
                         reader.ask()
                     else:
                         open_requests -= 1
-        return watch.run(answered, total)
+        return watch.run(completed, total)
 
 
 def _take_fetched(reader: Reader, inbox: memoryview) -> tuple[int, bool]:
@@ -354,7 +354,7 @@ def idle_connections(address: Address, count: int) -> list[socket.socket]:
             sock = address.connect()
             socks.append(sock)
             sock.sendall(hello)
-            read_answer(sock)
+            read_response(sock)
     except BaseException:
         for sock in socks:
             sock.close()

@@ -29,9 +29,9 @@ def heartbeat(group: str, generation: int, member_id: str) -> bytes:
     return frame(HEARTBEAT, 3, body, flexible=False)
 
 
-def error_of(answer: bytes) -> int:
+def error_of(response: bytes) -> int:
     """The error code of a Heartbeat v3 or FindCoordinator v2 answer."""
-    return int(struct.unpack_from(">h", answer, ERROR_AT)[0])
+    return int(struct.unpack_from(">h", response, ERROR_AT)[0])
 
 
 def offset_commit(group: str, generation: int, member_id: str, topic: str, partitions: int) -> bytes:
@@ -42,7 +42,7 @@ def offset_commit(group: str, generation: int, member_id: str, topic: str, parti
     return frame(OFFSET_COMMIT, 8, body + b"\0\0", flexible=True)
 
 
-def offset_commit_answer(topic: str, partitions: int) -> bytes:
+def offset_commit_response(topic: str, partitions: int) -> bytes:
     """The OffsetCommit v8 answer without any error."""
     body = b"\0" + struct.pack(">i", 0) + b"\x02" + compact(topic.encode()) + bytes([partitions + 1])
     body += b"".join(struct.pack(">ih", p, 0) + b"\0" for p in range(partitions)) + b"\0\0"

@@ -7,7 +7,7 @@ import socket
 import time
 
 from bench import group_frames as gf
-from bench.client import Address, ask, read_answer
+from bench.client import Address, ask, read_response
 from bench.generator import SILENCE_S_MAX, Run, Stopwatch
 
 UNKNOWN_MEMBER_ID = 25
@@ -25,19 +25,19 @@ def find_coordinator(address: Address, group: str) -> None:
 
 
 def by_the_clock(
-    socks: list[socket.socket], sent_frames: list[bytes], *, answer: bytes, per_second: int, seconds: float
+    socks: list[socket.socket], sent_frames: list[bytes], *, response: bytes, per_second: int, seconds: float
 ) -> Run:
-    """`per_second` requests, evenly, in turn over frames and connections; each answer must be `answer`."""
+    """`per_second` requests, evenly, in turn over frames and connections; each response must be `response`."""
     count = int(per_second * seconds)
     size = sum(map(len, sent_frames)) // len(sent_frames)
     expected, got = dict.fromkeys(socks, 0), dict.fromkeys(socks, 0)
     by_fd = {sock.fileno(): sock for sock in socks}
-    sent = answered = 0
+    sent = completed = 0
     with select.epoll() as epoll:
         for fd in by_fd:
             epoll.register(fd, select.EPOLLIN)
         watch = Stopwatch()
-        while answered < count:
+        while completed < count:
             due = min(count, int((time.perf_counter() - watch.wall) * per_second) + 1)
             while sent < due:
                 sock = socks[sent % len(socks)]
@@ -47,11 +47,11 @@ def by_the_clock(
             wait = watch.wall + sent / per_second - time.perf_counter() if sent < count else SILENCE_S_MAX
             ready = epoll.poll(max(0.0, wait))
             if not ready and sent == count:
-                raise TimeoutError(f"{count - answered} requests were not answered")
+                raise TimeoutError(f"{count - completed} requests were not answered")
             for fd, _ in ready:
                 sock = by_fd[fd]
-                if read_answer(sock) != answer:
+                if read_response(sock) != response:
                     raise RuntimeError("an unexpected answer")
                 got[sock] += 1
-                answered += 1
-        return watch.run(answered, answered * size)
+                completed += 1
+        return watch.run(completed, completed * size)

@@ -52,20 +52,20 @@ def _frame(message: Any, version: int) -> bytes:
 
 
 def _ask(sock: socket.socket, message: Any) -> Steps:
-    answer = yield from _exchange(sock, _frame(message, 1))
-    return decode_response(RESPONSES[message.API_KEY], 1, memoryview(answer)[4:])[1]
+    response = yield from _exchange(sock, _frame(message, 1))
+    return decode_response(RESPONSES[message.API_KEY], 1, memoryview(response)[4:])[1]
 
 
 def _exchange(sock: socket.socket, frame: bytes) -> Steps:
     sock.sendall(frame)
-    answer = b""
-    while len(answer) < 4 + int.from_bytes(answer[:4], "big"):
+    response = b""
+    while len(response) < 4 + int.from_bytes(response[:4], "big"):
         yield sock.fileno()
         part = yield from _when_ready(sock, partial(sock.recv, 1 << 14))
         if not part:
             raise ConnectionError("the broker closed the connection")
-        answer += part
-    return answer
+        response += part
+    return response
 
 
 def _when_ready(sock: socket.socket, act: Callable[[], Any]) -> Steps:

@@ -90,7 +90,7 @@ def _until_all_take_a_record(cluster: Cluster, partitions: int, *, lost: Collect
                     sock.sendall(b"".join(frames.produce(TOPIC, partition, batch) for partition in led))
                     sent += [(sock, partition) for partition in led]
             for sock, partition in sent:
-                if not frames.produce_error(TOPIC, client.read_answer(sock)):
+                if not frames.produce_error(TOPIC, client.read_response(sock)):
                     waiting.remove(partition)
         return not waiting
 

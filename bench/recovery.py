@@ -110,8 +110,8 @@ def until(test: Callable[[], bool], seconds: float) -> None:
 
 
 def ask(address: Address, request: Message, version: int) -> Any:
-    answer = client.ask(address, b"".join(map(bytes, encode_request(request, version, 1, "bench"))))
-    return decode_response(RESPONSES[request.API_KEY], version, memoryview(answer)[4:])[1]
+    response = client.ask(address, b"".join(map(bytes, encode_request(request, version, 1, "bench"))))
+    return decode_response(RESPONSES[request.API_KEY], version, memoryview(response)[4:])[1]
 
 
 def topic_id_of(address: Address) -> bytes:
@@ -133,29 +133,29 @@ def _producer_epoch(address: Address) -> int | None:
 
 def _commit(address: Address) -> bool:
     client.ask(address, group_frames.find_coordinator("first"))
-    answer = client.ask(address, group_frames.offset_commit("first", -1, "", TOPIC, 1))
-    return answer == group_frames.offset_commit_answer(TOPIC, 1)
+    response = client.ask(address, group_frames.offset_commit("first", -1, "", TOPIC, 1))
+    return response == group_frames.offset_commit_response(TOPIC, 1)
 
 
 def _committed_offset(address: Address) -> int | None:
     topic = offsets.OffsetFetchRequestTopic(name=TOPIC, partition_indexes=[0])
-    answer = ask(address, offsets.OffsetFetchRequest(group_id=PROBE, topics=[topic]), 5)
-    return None if answer.error_code else int(answer.topics[0].partitions[0].committed_offset)
+    response = ask(address, offsets.OffsetFetchRequest(group_id=PROBE, topics=[topic]), 5)
+    return None if response.error_code else int(response.topics[0].partitions[0].committed_offset)
 
 
 def _reset_start_offset(address: Address) -> bool:
     client.ask(address, group_frames.find_coordinator(PROBE))
     partition = share_offsets.AlterShareGroupOffsetsRequestPartition(partition_index=0, start_offset=0)
     topic = share_offsets.AlterShareGroupOffsetsRequestTopic(topic_name=TOPIC, partitions=[partition])
-    answer = ask(address, share_offsets.AlterShareGroupOffsetsRequest(group_id=PROBE, topics=[topic]), 0)
-    return not answer.error_code and not answer.responses[0].partitions[0].error_code
+    response = ask(address, share_offsets.AlterShareGroupOffsetsRequest(group_id=PROBE, topics=[topic]), 0)
+    return not response.error_code and not response.responses[0].partitions[0].error_code
 
 
 def _start_offset(address: Address) -> int | None:
     topic = share_offsets.DescribeShareGroupOffsetsRequestTopic(topic_name=TOPIC, partitions=[0])
     group = share_offsets.DescribeShareGroupOffsetsRequestGroup(group_id=PROBE, topics=[topic])
-    [answer] = ask(address, share_offsets.DescribeShareGroupOffsetsRequest(groups=[group]), 0).groups
-    return None if answer.error_code else int(answer.topics[0].partitions[0].start_offset)
+    [response] = ask(address, share_offsets.DescribeShareGroupOffsetsRequest(groups=[group]), 0).groups
+    return None if response.error_code else int(response.topics[0].partitions[0].start_offset)
 
 
 COORDINATORS = {

@@ -109,7 +109,7 @@ def produce(
         run = generator.pipelined(
             leaders,
             [frames.produce(topic, partition, batch.data) for partition in range(len(leaders))],
-            answer_size=frames.produce_answer_size(topic),
+            response_size=frames.produce_response_size(topic),
             depth=IN_FLIGHT,
             seconds=seconds,
             requests_max=requests_max,
@@ -123,8 +123,8 @@ def _round_trips(cluster: Cluster, topic: str, connections: int, *, seconds: flo
         frames.produce(topic, each % PARTITIONS, frames.batch(1, 100).data) for each in range(connections)
     ]
     before = _records(cluster, topic)
-    size = frames.produce_answer_size(topic)
-    run = generator.round_trips(cluster.leaders(topic), sent, answer_size=size, seconds=seconds)
+    size = frames.produce_response_size(topic)
+    run = generator.round_trips(cluster.leaders(topic), sent, response_size=size, seconds=seconds)
     _check(run.requests, _records(cluster, topic) - before)
     return run
 
@@ -139,9 +139,9 @@ def _records(cluster: Cluster, topic: str) -> int:
     )
 
 
-def _check(answered: int, committed: int) -> None:
-    if answered != committed:
-        raise RuntimeError(f"{answered} records answered, {committed} committed")
+def _check(acknowledged: int, committed: int) -> None:
+    if acknowledged != committed:
+        raise RuntimeError(f"{acknowledged} records answered, {committed} committed")
 
 
 def failover(bench: Bench, name: str) -> None:

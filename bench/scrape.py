@@ -30,11 +30,11 @@ def counting(bench: Bench, name: str) -> None:
     """Send Produce requests in turns to two brokers of one build, with an admin port and without."""
     sent = frames.produce("used", 0, frames.batch(1, 100).data)
     large = frames.produce("used", 0, frames.batch_of_size(REQUEST_SIZE, 1024).data)
-    size = frames.produce_answer_size("used")
+    size = frames.produce_response_size("used")
 
     def cpu_us(peer: Peer, frame: bytes) -> float:
         before = loop_cpu_ns(peer)
-        run = generator.round_trips(peer.plain, [frame] * 16, answer_size=size, seconds=PAIR_SECONDS)
+        run = generator.round_trips(peer.plain, [frame] * 16, response_size=size, seconds=PAIR_SECONDS)
         return (loop_cpu_ns(peer) - before) / run.requests / 1000
 
     beside = replace(bench, folder=bench.folder / "counting")
@@ -89,7 +89,7 @@ def _fill(address: client.Address) -> None:
         for topic in TOPICS:
             for partition in range(PARTITIONS):
                 sock.sendall(frames.produce(topic, partition, batch))
-                if error := frames.produce_error(topic, client.read_answer(sock)):
+                if error := frames.produce_error(topic, client.read_response(sock)):
                     raise RuntimeError(f"Produce answered error {error}")
             client.ask(address, group_frames.offset_commit("readers", -1, "", topic, PARTITIONS))
 

@@ -71,6 +71,6 @@ def count_acls(address: Address) -> int:
         operation=ANY,
         permission_type=ANY,
     )
-    answer = client.ask(address, b"".join(encode_request(request, 1, 1, "bench")))
-    _, response = decode_response(security.DescribeAclsResponse, 1, memoryview(answer)[4:])
+    frame = client.ask(address, b"".join(encode_request(request, 1, 1, "bench")))
+    _, response = decode_response(security.DescribeAclsResponse, 1, memoryview(frame)[4:])
     return sum(len(resource.acls) for resource in response.resources)

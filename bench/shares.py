@@ -55,7 +55,7 @@ def _fill(bench: Bench, peer: Peer, name: str) -> int:
     generator.pipelined(
         peer.plain,
         [frames.produce(name, 0, batch.data)],
-        answer_size=frames.produce_answer_size(name),
+        response_size=frames.produce_response_size(name),
         depth=IN_FLIGHT,
         seconds=CLIENT_S_MAX,
         requests_max=batches,

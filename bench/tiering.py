@@ -108,7 +108,7 @@ def _fill(address: Address, name: str, partitions: int, size: float) -> Filled:
     run = generator.pipelined(
         address,
         [frames.produce(name, each, batch.data) for each in range(partitions)],
-        answer_size=frames.produce_answer_size(name),
+        response_size=frames.produce_response_size(name),
         depth=IN_FLIGHT,
         seconds=600,
         requests_max=max(int(size / len(batch.data)), partitions),
@@ -186,7 +186,7 @@ def _produce_beside(bench: Bench, peer: Kbroker, key: str, topic: Filled) -> Non
             due = began + len(delays) / RECORDS_PER_SECOND
             time.sleep(max(due - time.perf_counter(), 0))
             sock.sendall(frame)
-            if error := frames.produce_error("live", client.read_answer(sock)):
+            if error := frames.produce_error("live", client.read_response(sock)):
                 raise RuntimeError(f"Produce answered error {error}")
             delays.append(time.perf_counter() - due)
         bench.put(peer.name, f"{key}_rate", replay.result() / (time.perf_counter() - began) / MB)
@@ -211,7 +211,7 @@ def _replay(
                 if rest := offsets[batches * topic.batch.records :]:
                     left[partition] = rest
                 size, served_at = size + batches * len(topic.batch.data), time.perf_counter()
-            if time.perf_counter() - served_at > client.ANSWER_S_MAX:
+            if time.perf_counter() - served_at > client.RESPONSE_S_MAX:
                 raise RuntimeError(f"{topic.name} sends no records")
             time.sleep(max(began + size / bytes_per_second - time.perf_counter(), 0))
     return size
@@ -287,7 +287,7 @@ def _replace(
 
 
 def _replicated_bytes(admin_port: int) -> float:
-    with closing(HTTPConnection("127.0.0.1", admin_port, timeout=client.ANSWER_S_MAX)) as connection:
+    with closing(HTTPConnection("127.0.0.1", admin_port, timeout=client.RESPONSE_S_MAX)) as connection:
         connection.request("GET", "/metrics")
         page = connection.getresponse().read().decode()
     return float(re.findall(r'kbroker_replicated_bytes_total{direction="in"} (\S+)', page)[0])

@@ -26,7 +26,7 @@ from functools import partial
 from types import FrameType
 from typing import Any, NamedTuple
 
-ANSWER_S_MAX = 120
+RESPONSE_S_MAX = 120
 SAMPLE_SECONDS = 0.002
 DAY_SECONDS = 86_400
 FRAMES_SHOWN, PLACES_SHOWN = 4, 5
@@ -67,7 +67,7 @@ class Probe:
 
     def _ask(self, *command: object) -> Any:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
-            sock.settimeout(ANSWER_S_MAX)
+            sock.settimeout(RESPONSE_S_MAX)
             sock.bind("")  # the system chooses an address for the answer
             sock.sendto(json.dumps(command).encode(), self._address)
             return json.loads(sock.recv(1 << 16))
@@ -166,7 +166,7 @@ class Commands:
         run_forever = asyncio.SelectorEventLoop.run_forever
 
         def run(loop: asyncio.SelectorEventLoop) -> None:
-            loop.add_reader(self._socket, self._answer)
+            loop.add_reader(self._socket, self._respond)
             run_forever(loop)
 
         asyncio.SelectorEventLoop.run_forever = run
@@ -177,7 +177,7 @@ class Commands:
         time.monotonic = lambda: monotonic() + self._ahead
         time.time_ns = lambda: time_ns() + int(self._ahead * 1e9)
 
-    def _answer(self) -> None:
+    def _respond(self) -> None:
         command, sender = self._socket.recvfrom(1 << 10)
         name, *arguments = json.loads(command)
         self._socket.sendto(json.dumps(self._by_name[name](*arguments)).encode(), sender)

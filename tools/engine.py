@@ -101,13 +101,13 @@ def _private_engine(*, for_build: bool) -> Iterator[Engine]:
             {"DOCKER_HOST": address, "DOCKER_CONFIG": str(PLUGINS.parent)},
             ("nsenter", f"--target={process.pid}", "--net"),
         )
-        _wait_until_it_answers(engine, process)
+        _wait_until_it_responds(engine, process)
         yield engine
     finally:
         _stop(process, cgroup)
 
 
-def _wait_until_it_answers(engine: Engine, process: subprocess.Popen[bytes]) -> None:
+def _wait_until_it_responds(engine: Engine, process: subprocess.Popen[bytes]) -> None:
     for _ in range(START_SECONDS_MAX * 5):
         if engine.succeeds("docker", "version"):
             return

@@ -48,7 +48,7 @@ class _DistantBroker:
     def _commits(self, group: str, topic: str) -> bool:
         client.ask(self.peer.plain, group_frames.find_coordinator(group))  # creates the offsets topic
         response = client.ask(self.peer.plain, group_frames.offset_commit(group, -1, "", topic, 1))
-        return response == group_frames.offset_commit_answer(topic, 1)
+        return response == group_frames.offset_commit_response(topic, 1)
 
 
 @contextlib.contextmanager
@@ -63,7 +63,7 @@ def prune(bench: Bench, count: int) -> Iterator[Measure]:
             broker.create(_topics(count))
             finished = broker.run(tool, "apply", str(definitions.absolute()), "--prune", "--allow-delete")
             admin = AdminClient({"bootstrap.servers": bootstrap(broker.peer)})
-            left = admin.list_topics(timeout=client.ANSWER_S_MAX).topics
+            left = admin.list_topics(timeout=client.RESPONSE_S_MAX).topics
             expect("remaining topics", [OTHER_TOPIC], [name for name in left if not name.startswith("__")])
             return finished.wall_s
 
@@ -83,7 +83,9 @@ def reset_offsets(bench: Bench, count: int) -> Iterator[Measure]:
             finished = broker.run(tool, "group", "reset-offsets", GROUP, "--to", "beginning", "--execute")
             config = {"bootstrap.servers": bootstrap(broker.peer), "group.id": GROUP}
             with contextlib.closing(Consumer(config)) as consumer:
-                found = consumer.committed([TopicPartition(each, 0) for each in topics], client.ANSWER_S_MAX)
+                found = consumer.committed(
+                    [TopicPartition(each, 0) for each in topics], client.RESPONSE_S_MAX
+                )
             expect("offsets", [0] * count, [each.offset for each in found])
             return finished.wall_s
 

@@ -242,4 +242,4 @@ def _values(broker: Peer, start: int, count: int) -> list[bytes | None]:
     config = {"bootstrap.servers": bootstrap(broker), "group.id": "check", "enable.auto.commit": False}
     with contextlib.closing(Consumer({**config, "fetch.wait.max.ms": 10})) as consumer:
         consumer.assign([TopicPartition(TOPIC, 0, start)])
-        return [message.value() for message in consumer.consume(count, client.ANSWER_S_MAX)]
+        return [message.value() for message in consumer.consume(count, client.RESPONSE_S_MAX)]

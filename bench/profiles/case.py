@@ -141,7 +141,7 @@ class _ProfileRun:
         written = generator.pipelined(
             self._peer.plain,
             [frames.produce(profile.name, index, batch.data, acks=1) for index in range(profile.partitions)],
-            answer_size=frames.produce_answer_size(profile.name),
+            response_size=frames.produce_response_size(profile.name),
             depth=IN_FLIGHT,
             seconds=math.inf,
             requests_max=math.ceil((self._records + spare) / profile.burst),

@@ -55,8 +55,8 @@ def fetches(stage: Stage) -> None:
     session = stage.measure("a new session of # partitions", fetch_of(wide, ends, session_epoch=0)).session_id
     stage.ask(production(wide, stage.batch(1)))
     request = fetch_of(wide._replace(partitions=[]), [], session_id=session, session_epoch=1)
-    (answered,) = stage.measure("that session, a record in each partition", request).responses
-    check("partitions with records", stage.size, len(answered.partitions))
+    (topic_response,) = stage.measure("that session, a record in each partition", request).responses
+    check("partitions with records", stage.size, len(topic_response.partitions))
     stage.measure("its end", fetch_of(wide._replace(partitions=[]), [], session_id=session))
 
 

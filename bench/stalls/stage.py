@@ -125,7 +125,7 @@ class Connection:
         )
 
     def receive(self, request: Message, version: int | None = None, expected: Collection[int] = ()) -> Any:
-        frame = memoryview(client.read_answer(self.socket))[frames.SIZE_BYTES :]
+        frame = memoryview(client.read_response(self.socket))[frames.SIZE_BYTES :]
         _, response = frames.decode_response(RESPONSES[request.API_KEY], _version(request, version), frame)
         for code, part in _errors(response):
             if code not in expected:

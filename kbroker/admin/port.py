@@ -92,7 +92,7 @@ class AdminPort:
             next(each for each in self._exchanges if not each.is_scrape).close()
         exchange = _Exchange(
             sock,
-            lambda request: self._answer(request, str(address[0])),
+            lambda request: self._respond_within_limit(request, str(address[0])),
             self._exchanges.pop,
             net=self._net,
             clock=self._clock,
@@ -100,7 +100,7 @@ class AdminPort:
         )
         self._exchanges[exchange] = None
 
-    def _answer(self, request: http.Request, client: str) -> http.Response:
+    def _respond_within_limit(self, request: http.Request, client: str) -> http.Response:
         response = self._respond(request, client)
         if isinstance(response.content, str) or sum(each.is_scrape for each in self._exchanges) < SCRAPES_MAX:
             return response

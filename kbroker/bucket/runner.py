@@ -34,7 +34,7 @@ from kbroker.model import BrokerId
 
 # The controller gives up on a broker after this many consecutive `Upload` calls without a response. It waits
 # RETRY_SECONDS after each such call.
-UNANSWERED_MAX = 3
+CALLS_WITHOUT_RESPONSE_MAX = 3
 RETRY_SECONDS = 0.5
 # An upload that has stored nothing for this long is abandoned, which makes the restore point partial.
 STALL_SECONDS = 300.0
@@ -154,16 +154,16 @@ class BackupRunner:
         responses.append(response)
 
     def _await_entries(self, broker: BrokerId, request: Upload) -> Steps[Uploaded]:
-        unanswered, self.stored_bytes[broker], moved_at = 0, 0, self._clock.monotonic()
-        while unanswered < UNANSWERED_MAX and self._cluster.leader == self._node_id:
+        without_response, self.stored_bytes[broker], moved_at = 0, 0, self._clock.monotonic()
+        while without_response < CALLS_WITHOUT_RESPONSE_MAX and self._cluster.leader == self._node_id:
             response: Uploaded | None = (yield self._context.call_all(UPLOAD, {broker: request}))[broker]
             if response is None:
-                unanswered += 1
+                without_response += 1
                 yield sleep(self._clock, RETRY_SECONDS)
             elif response.refusal or response.entries is not None:
                 return response
             else:
-                unanswered, request = 0, replace(request, entries=None, archives=[], losses=[])
+                without_response, request = 0, replace(request, entries=None, archives=[], losses=[])
                 if response.stored_bytes != self.stored_bytes[broker]:
                     self.stored_bytes[broker], moved_at = response.stored_bytes, self._clock.monotonic()
                 elif self._clock.monotonic() > moved_at + STALL_SECONDS:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 VARIABLE = "_KBROKER_COMPLETE"
 # The timeout of a lookup. It is short because the user's shell is blocked meanwhile.
-ANSWER_SECONDS_MAX = 1.0
+RESPONSE_SECONDS_MAX = 1.0
 
 INSTALL = {
     "bash": 'eval "$(kbroker completion bash)"    # in ~/.bashrc',
@@ -88,7 +88,7 @@ def subjects_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
 
     async def ask(settings: ClientSettings) -> list[str]:
         with closing(required_registry(settings, params.get("schema_registry"))) as registry:
-            async with asyncio.timeout(ANSWER_SECONDS_MAX):
+            async with asyncio.timeout(RESPONSE_SECONDS_MAX):
                 # Skip names with control characters, because the completion script reads one name per line.
                 return [name for name in await registry.subjects() if name.isprintable()]
 
@@ -112,7 +112,7 @@ async def _ask_cluster(settings: ClientSettings, ask: Any) -> list[str]:
     from kbroker.client.cluster import Cluster
 
     async with (
-        asyncio.timeout(ANSWER_SECONDS_MAX),
+        asyncio.timeout(RESPONSE_SECONDS_MAX),
         Cluster(settings.bootstrap, settings.context(), sasl=settings.sasl, retry_seconds=0) as cluster,
     ):
         names: list[str] = await ask(cluster)
@@ -120,8 +120,8 @@ async def _ask_cluster(settings: ClientSettings, ask: Any) -> list[str]:
 
 
 async def _topics(cluster: Cluster) -> list[str]:
-    answer = await cluster.metadata(None)
-    return [topic.name or "" for topic in answer.topics if not topic.is_internal]
+    response = await cluster.metadata(None)
+    return [topic.name or "" for topic in response.topics if not topic.is_internal]
 
 
 async def _groups(cluster: Cluster) -> list[str]:

@@ -205,14 +205,14 @@ def _no_journal(path: str) -> StartError:
 
 def _ask_old_brokers(found: recovery.Recovery, login: dict[str, Any]) -> str | None:
     """Query the old brokers. Return an objection with advice if the cluster may still have a controller, or else None."""
-    answers = ask_all(found.endpoints, found.state.cluster_id, login_of(login))
-    for id, each in answers.items():
+    results = ask_all(found.endpoints, found.state.cluster_id, login_of(login))
+    for id, each in results.items():
         if each.finding == Finding.CONTROLLER:
             return (
                 f"the cluster has a controller, according to broker {id} at {printable(str(each.address))}. "
                 f"No recovery is needed. Start the lost brokers on empty directories.\n{_OTHER_WAYS}"
             )
-    unasked = [f"  broker {id}: {printable(say(each.error))}\n" for id, each in answers.items() if each.error]
+    unasked = [f"  broker {id}: {printable(say(each.error))}\n" for id, each in results.items() if each.error]
     if unasked:
         return (
             "these brokers accept connections, but could not be asked whether there is a controller:\n"
@@ -220,7 +220,7 @@ def _ask_old_brokers(found: recovery.Recovery, login: dict[str, Any]) -> str | N
             "describe the cluster: --command-config FILE, or --tls, --ca, --cert and --sasl-user.\n"
             f"{_OTHER_WAYS}"
         )
-    running = [id for id, each in answers.items() if each.finding == Finding.NO_CONTROLLER]
+    running = [id for id, each in results.items() if each.finding == Finding.NO_CONTROLLER]
     click.echo(
         f"\nThe cluster has no controller. Stop {brokers(running)} before the next step."
         if running

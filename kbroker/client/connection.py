@@ -42,11 +42,11 @@ M = TypeVar("M", bound=Message)
 CLIENT_ID = "kbroker-cli"
 CONNECT_SECONDS_MAX = 10.0
 # If a response takes longer than this, the request fails and the connection is closed.
-ANSWER_SECONDS_MAX = 40.0
+RESPONSE_SECONDS_MAX = 40.0
 # The size of the read buffer. With asyncio's default of 64 KiB, a large response would need many more wake-ups.
 STREAM_BYTES = 1 << 20
 # The largest accepted response. It is somewhat above Kafka's default request size limit of 100 MiB.
-ANSWER_BYTES_MAX = 128 << 20
+RESPONSE_BYTES_MAX = 128 << 20
 # A correlation id is an int32, so it wraps around to 0. At 1,000 requests per second, that happens after 25 days.
 CORRELATION_IDS = 1 << 31
 # After this fraction of a SASL session's lifetime, the next request reauthenticates first (KIP-368).
@@ -134,7 +134,7 @@ class Connection:
         *,
         newest: int = 99,
         oldest: int = 0,
-        within: float = ANSWER_SECONDS_MAX,
+        within: float = RESPONSE_SECONDS_MAX,
         memo: Memo | None = None,
     ) -> Any:
         """Send a request and return its response. Raises Disconnected if the connection closes or `within` seconds pass."""
@@ -159,20 +159,20 @@ class Connection:
     async def _ask(self, request: Message, version: int, within: float, memo: Memo | None = None) -> Any:
         self._check()
         number = self._next_correlation_id()
-        answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self._waiting.append(_Waiting(number, RESPONSES[request.API_KEY], version, answer, memo))
+        response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self._waiting.append(_Waiting(number, RESPONSES[request.API_KEY], version, response, memo))
         encode = encode_request if memo is None else memo.encode_request
         self._send(encode(request, version, number, self._client_id))
         try:
             await self._drain()
         except BaseException:
-            if not answer.cancel():
-                answer.exception()  # retrieve the exception, or asyncio would log it as unhandled
+            if not response.cancel():
+                response.exception()  # retrieve the exception, or asyncio would log it as unhandled
             raise
         try:
             # `asyncio.wait_for` is not used, because it may swallow a cancellation in Python 3.11.
             async with asyncio.timeout(within):
-                return await answer
+                return await response
         except TimeoutError:
             error = Silent(f"the broker at {self.address} did not respond within {within:.0f} s")
             self._fail(error)
@@ -207,11 +207,11 @@ class Connection:
                         f"the server at {self.address} uses HTTP, not the Kafka protocol. It may be a console "
                         "or a schema registry. Specify a broker's port, which is 9092 by default"
                     )
-                if not 4 <= size <= ANSWER_BYTES_MAX:
+                if not 4 <= size <= RESPONSE_BYTES_MAX:
                     raise Unreachable(
                         f"the server at {self.address} is not Kafka. It sent an invalid response size ({size:#010x})"
                     )
-                self._answer(memoryview(await reader.readexactly(size)))
+                self._on_response(memoryview(await reader.readexactly(size)))
         except (OSError, asyncio.IncompleteReadError) as error:
             self._fail(_disconnected(self.address, error))
         except ProtocolError as error:
@@ -219,7 +219,7 @@ class Connection:
         except (Unreachable, Disconnected) as error:
             self._fail(error)
 
-    def _answer(self, frame: memoryview) -> None:
+    def _on_response(self, frame: memoryview) -> None:
         if not self._waiting:
             raise Disconnected(f"the broker at {self.address} sent an unexpected response")
         waiting = self._waiting.popleft()
@@ -258,32 +258,32 @@ class Connection:
         asked = ApiVersionsRequest(client_software_name=OWN_SOFTWARE, client_software_version=__version__)
         if expected is not None:
             asked.cluster_id, asked.node_id = expected
-        answer = await self._ask(asked, 3 if expected is None else 5, CONNECT_SECONDS_MAX)
-        if expected is not None and answer.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
+        response = await self._ask(asked, 3 if expected is None else 5, CONNECT_SECONDS_MAX)
+        if expected is not None and response.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
             raise OtherCluster(
                 f"broker {expected[1]} of cluster {expected[0]} advertises {self.address}, where another "
                 "broker is listening. "
                 f"Set advertised.listeners on broker {expected[1]} to an address that clients can reach, or "
                 "forward that exact port"
             )
-        if expected is not None and answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
-            answer = await self._ask(asked, 3, CONNECT_SECONDS_MAX)
-        if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
-            answer = await self._ask(ApiVersionsRequest(), 0, CONNECT_SECONDS_MAX)
-        self.versions = {api.api_key: (api.min_version, api.max_version) for api in answer.api_keys}
-        self.features = {each.name: each.max_version_level for each in answer.finalized_features}
+        if expected is not None and response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+            response = await self._ask(asked, 3, CONNECT_SECONDS_MAX)
+        if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+            response = await self._ask(ApiVersionsRequest(), 0, CONNECT_SECONDS_MAX)
+        self.versions = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
+        self.features = {each.name: each.max_version_level for each in response.finalized_features}
 
     async def log_in(self, sasl: Credentials) -> None:
         """Authenticate with SASL. Raises LoginRefused if authentication fails."""
 
         async def send(message: bytes) -> bytes:
             sent_at, request = time.monotonic(), SaslAuthenticateRequest(auth_bytes=message)
-            answer = await self._ask(request, self.version(SaslAuthenticateRequest), ANSWER_SECONDS_MAX)
-            if answer.error_code:
-                why = f"{self.address} rejected the login: {answer.error_message}"
+            response = await self._ask(request, self.version(SaslAuthenticateRequest), RESPONSE_SECONDS_MAX)
+            if response.error_code:
+                why = f"{self.address} rejected the login: {response.error_message}"
                 raise LoginRefused(why, Cause.TOKEN_REFUSED if sasl.tokens else Cause.PASSWORD_REFUSED)
-            self._renew_at = sent_at + (RENEW_AFTER * answer.session_lifetime_ms / 1000 or inf)
-            return bytes(answer.auth_bytes)
+            self._renew_at = sent_at + (RENEW_AFTER * response.session_lifetime_ms / 1000 or inf)
+            return bytes(response.auth_bytes)
 
         self._sasl = sasl
         offered = await self.sasl_handshake(sasl.mechanism)
@@ -310,7 +310,7 @@ class Connection:
         if SaslHandshakeRequest.API_KEY not in self.versions:
             return []
         return list(
-            (await self._ask(SaslHandshakeRequest(mechanism=mechanism), 1, ANSWER_SECONDS_MAX)).mechanisms
+            (await self._ask(SaslHandshakeRequest(mechanism=mechanism), 1, RESPONSE_SECONDS_MAX)).mechanisms
         )
 
     async def _prepare(self, request: Message) -> None:

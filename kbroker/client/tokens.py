@@ -37,7 +37,7 @@ from kbroker.security.sasl import provider_http
 from kbroker.text import base64url
 
 URL, EXTENSIONS = "sasl.oauthbearer.token.endpoint.url", "sasl.oauthbearer.extensions"
-ANSWER_BYTES_MAX = 1 << 20
+RESPONSE_BYTES_MAX = 1 << 20
 # The fraction of a token's lifetime for which it is reused. It is below `connection.RENEW_AFTER`, so that a connection
 # that renews its session gets a new token.
 REUSED_FRACTION = 0.75
@@ -62,7 +62,7 @@ class TokenFile:
         """Read the token. Raises ClientError if the file has none."""
         try:
             with Path(unquote(self.url.removeprefix("file:"))).open("rb") as file:
-                token = decode_text(file.read(ANSWER_BYTES_MAX)).strip()
+                token = decode_text(file.read(RESPONSE_BYTES_MAX)).strip()
         except (OSError, ValueError) as error:
             raise ClientError(_no_token(self.url, error)) from None
         if not TOKEN.fullmatch(token):
@@ -138,7 +138,7 @@ class TokenEndpoint:
         login = b64encode(f"{self._client_id}:{self._client_secret}".encode()).decode()
         headers = {"Accept": "application/json", "Authorization": f"Basic {login}"}
         return provider_http.request(
-            self._url, self._tls, headers, body=urlencode(form).encode(), bytes_max=ANSWER_BYTES_MAX
+            self._url, self._tls, headers, body=urlencode(form).encode(), bytes_max=RESPONSE_BYTES_MAX
         )
 
     def _token_in(self, response: provider_http.Response) -> tuple[str, float]:

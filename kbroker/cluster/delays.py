@@ -73,7 +73,7 @@ class _Path:
 
     late: _Window = field(default_factory=_Window)
     sent_at: float = -inf
-    answered_at: float = -inf
+    responded_at: float = -inf
     is_waiting: bool = False
 
 
@@ -107,7 +107,7 @@ class DelayMeter:
         The network delay is the lowest delay to any peer, because a single slow link may be that peer's fault.
         """
         now = self._clock.monotonic()
-        paths = [each for each in self._paths.values() if each.answered_at > now - WINDOW_SECONDS]
+        paths = [each for each in self._paths.values() if each.responded_at > now - WINDOW_SECONDS]
         network = min((each.late.seconds(now) for each in paths), default=0.0)
         disk, pauses = self._disk.seconds(now), self._pauses.seconds(now)
         speed, is_saturated = self._admission.bytes_per_second, self._admission.is_saturated
@@ -152,7 +152,7 @@ class DelayMeter:
             self._peers.send(sender, Channel.PROBES, _PONG)
         elif (path := self._paths.get(sender)) is not None and path.is_waiting:
             now = self._clock.monotonic()
-            path.answered_at, path.is_waiting = now, False
+            path.responded_at, path.is_waiting = now, False
             # Pings are sent only every PROBE_SECONDS, so one late ping counts as a delay for at least that whole
             # interval.
             if now - path.sent_at >= LATE_SECONDS:

@@ -141,7 +141,7 @@ def build_app(console: Console) -> ASGIApp:
 
     def route(row: Row) -> Route:
         async def endpoint(request: Request) -> Response:
-            return await _answer(Page(console, request, row.purpose), row)
+            return await _respond(Page(console, request, row.purpose), row)
 
         return Route(row.path, endpoint, methods=["GET"] if row.use is Use.READ else ["GET", "POST"])
 
@@ -162,7 +162,9 @@ def build_app(console: Console) -> ASGIApp:
         route(Row("/{rest:path}", _unknown, Use.READ, Purpose())),
     ]
     site = console.site
-    return Guard(Starlette(routes=routes), answers_to=site.answers_to, refusal=_refusal, origin=site.origin)
+    return Guard(
+        Starlette(routes=routes), accepts_host=site.accepts_host, refusal=_refusal, origin=site.origin
+    )
 
 
 def _refusal(offence: Offence) -> Response:
@@ -196,7 +198,7 @@ def build_templates() -> Environment:
     return templates
 
 
-async def _answer(page: Page, row: Row) -> Response:
+async def _respond(page: Page, row: Row) -> Response:
     if (refusal := await _guarded(page, partial(_admit, page, row.use))) is not None:
         return refusal
     run = partial(_guarded, page, partial(_handle, page, row))

@@ -86,7 +86,7 @@ class Site:
         """Whether browsers connect with TLS, either to the console or to its proxy."""
         return self.certificate is not None or (self.origin or "").startswith("https:")
 
-    def answers_to(self, name: str) -> bool:
+    def accepts_host(self, name: str) -> bool:
         """Return whether the console accepts requests with this host name in the Host header."""
         return is_loopback(name) or name == self.url_host
 

@@ -28,10 +28,10 @@ class Method(Generic[Q, A]):
     The response must be a non-empty array, because a frame with only one small number would be rejected as too short.
     """
 
-    def __init__(self, number: int, request: type[Q], answer: type[A]) -> None:
+    def __init__(self, number: int, request: type[Q], response: type[A]) -> None:
         self.number = number
         self.request = request
-        self.answer = answer
+        self.response = response
 
 
 class Transport(Protocol):
@@ -59,7 +59,7 @@ class Calls:
             transport.serve(self._handle)
 
     def serve(self, method: Method[Q, A], handle: Callable[[Q, Callable[[A], None]], None]) -> None:
-        """Register `handle(request, answer)` for a method. The handler must call `answer` once, within a few seconds."""
+        """Register `handle(request, respond)` for a method. The handler must call `respond` once, within a few seconds."""
         self._served[method.number] = method, handle
 
     def call(self, to: BrokerId, method: Method[Q, A], request: Q, done: Callable[[A | None], None]) -> None:
@@ -72,21 +72,21 @@ class Calls:
         if self._transport is None:
             return done(None)
 
-        def answered(data: bytes | None) -> None:
+        def on_response(data: bytes | None) -> None:
             try:
-                answer = None if data is None else _decode(data, method.answer)
+                response = None if data is None else _decode(data, method.response)
             except ProtocolError:
                 done(None)
                 raise
-            done(answer)
+            done(response)
 
-        self._transport.call(to, method.number, _encoder.encode(request), answered)
+        self._transport.call(to, method.number, _encoder.encode(request), on_response)
 
-    def _handle(self, number: int, data: bytes, answer: Callable[[bytes], None]) -> None:
+    def _handle(self, number: int, data: bytes, respond: Callable[[bytes], None]) -> None:
         if number not in self._served:
             raise ProtocolError(f"received a call to unknown method {number}")
         method, handle = self._served[number]
-        handle(_decode(data, method.request), lambda value: answer(_encoder.encode(value)))
+        handle(_decode(data, method.request), lambda value: respond(_encoder.encode(value)))
 
 
 def _decode(data: bytes, kind: type[Q]) -> Q:

@@ -18,12 +18,12 @@ class PendingChange:
 
     __slots__ = (
         "admitted",
-        "answered",
         "committed",
         "divisible",
         "done",
         "error",
         "in_log",
+        "is_reported",
         "over",
         "records",
         "transaction",
@@ -47,7 +47,7 @@ class PendingChange:
         self.transaction = transaction
         self.done = done
         self.committed = committed
-        self.answered = False
+        self.is_reported = False
         # True once a batch with a part of this change is committed.
         self.in_log = False
         # The error of a batch with a part of this change, if such a batch has failed.
@@ -67,11 +67,11 @@ class PendingChange:
         """Note that the change's last batch is committed or has failed."""
         self.over = True
 
-    def answer(self, error: ErrorCode) -> None:
+    def report(self, error: ErrorCode) -> None:
         """Call the `done` callback with the outcome, unless it has already been called."""
-        if self.answered:
+        if self.is_reported:
             return
-        self.answered = True
+        self.is_reported = True
         try:
             self.done(error)
         # An error boundary: one failing callback must not keep other changes from getting their outcome.

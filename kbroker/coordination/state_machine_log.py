@@ -163,7 +163,7 @@ class StateMachineLog:
             sent.changes, sent.parts = [], []
         self._sent.clear()
         for change in waiting:
-            change.answer(error)
+            change.report(error)
 
     def close(self) -> None:
         """Stop serving permanently. Drop the reference to the state machine, which would form a cycle with this log."""
@@ -241,7 +241,7 @@ class StateMachineLog:
 
     def _add(self, change: PendingChange) -> None:
         if self.state is not LogState.SERVING:
-            return change.answer(ErrorCode.NOT_COORDINATOR)
+            return change.report(ErrorCode.NOT_COORDINATOR)
         self._waiting.append(change)
         if self._job is None:
             self._request_write()
@@ -286,7 +286,7 @@ class StateMachineLog:
             ]
             total = sum(sizes)
             if total > room and not change.admitted and (not change.divisible or max(sizes) > room):
-                change.answer(ErrorCode.MESSAGE_TOO_LARGE)
+                change.report(ErrorCode.MESSAGE_TOO_LARGE)
                 continue
             if change.transaction is not None:
                 self._append_batch(records, changes, parts)
@@ -371,9 +371,9 @@ class StateMachineLog:
                 except Exception as raised:
                     logger.exception("committed change not applied", raised, partition=str(self.tp))
                     in_doubt = True
-            elif change.in_log or not error or change.answered:
+            elif change.in_log or not error or change.is_reported:
                 in_doubt = True
-            change.answer(why)
+            change.report(why)
         if in_doubt:
             self.read_anew()
 
@@ -383,6 +383,6 @@ class StateMachineLog:
         for sent in list(self._sent):
             if sent.deadline <= now:
                 for change in sent.changes:
-                    change.answer(ErrorCode.REQUEST_TIMED_OUT)
+                    change.report(ErrorCode.REQUEST_TIMED_OUT)
             elif self._timer is None:
                 self._timer = self._clock.call_at(sent.deadline, self._time_out_changes)

@@ -218,7 +218,7 @@ class GroupCoordinator:
     def handle(self, group_id: str, event: Request, kind: str = CLASSIC) -> None:
         """Pass a membership request to its group. `kind` is the group protocol that the request belongs to.
 
-        `event.to(answer)` is called once, either immediately or when the group has a response.
+        `event.to(response)` is called once, either immediately or when the group has a response.
         """
         try:
             if not group_id:
@@ -439,7 +439,7 @@ def _not_described(error: ErrorCode, state: str) -> Described:
 
 
 def _refuse(event: Request | Commit | DeleteOffsets, error: ErrorCode) -> None:
-    from kbroker.groups.answers import refusal, reply
+    from kbroker.groups.responses import refusal, reply
 
     reply(event.to, refusal(event, error))
 

@@ -124,7 +124,7 @@ class OtherRequest(typing.Protocol):
     @property
     def to(self) -> Any: ...
 
-    def refused(self, error: ErrorCode) -> Answer:
+    def refused(self, error: ErrorCode) -> GroupResponse:
         """Return the error response to this request."""
 
 
@@ -159,10 +159,10 @@ class GroupRecord(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """Effect: send the response `answer` to the requester."""
+    """Effect: send `response` to the requester."""
 
     to: Any
-    answer: Answer
+    response: GroupResponse
 
 
 class Write(NamedTuple):
@@ -357,7 +357,7 @@ def not_classic(group_id: str) -> Described:
     return Described(ErrorCode.GROUP_ID_NOT_FOUND, "Dead", message=message)
 
 
-class Answer(typing.Protocol):
+class GroupResponse(typing.Protocol):
     """The response to any group request. Calling its class with only an error code creates an error response."""
 
     def __init__(self, error: ErrorCode, /) -> None: ...

@@ -9,7 +9,16 @@ from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.committed_offsets import GroupInUse
 from kbroker.groups.context import GroupEnvironment
-from kbroker.groups.events import Answer, Commit, Described, Effect, FetchedOffsets, Fetcher, Listed, Now
+from kbroker.groups.events import (
+    Commit,
+    Described,
+    Effect,
+    FetchedOffsets,
+    Fetcher,
+    GroupResponse,
+    Listed,
+    Now,
+)
 
 if TYPE_CHECKING:
     from kbroker.coordination.record_building import Record
@@ -101,7 +110,7 @@ class Kind(Protocol):
 
     def open_group(
         self, group_id: str, found: Group | None, request: Any, env: GroupEnvironment, now: Now
-    ) -> Opened | Answer:
+    ) -> Opened | GroupResponse:
         """Create the group for a request, or return an error response. `found` is any existing group with that id."""
 
     def restore_group(

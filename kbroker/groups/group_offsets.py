@@ -15,10 +15,10 @@ from kbroker.cooperative import Queue, Work, is_large, items_per_step, run_now
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode
-from kbroker.groups.answers import reply
 from kbroker.groups.committed_offsets import CommittedOffsets, GroupInUse, expired, is_subscribed
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.groups.records import OffsetKeys, Record, offset_value
+from kbroker.groups.responses import reply
 from kbroker.groups.transactional_offsets import TransactionalOffsets
 from kbroker.model import PartitionKey
 
@@ -55,13 +55,13 @@ class PendingCommit:
 class _PendingDelete:
     """An OffsetDelete in progress. It is called with the result of each write, and responds after the last one."""
 
-    __slots__ = ("_error", "_to", "answers", "slices_left")
+    __slots__ = ("_error", "_to", "errors", "slices_left")
 
     def __init__(self, to: Any) -> None:
         self._to = to
         self._error = ErrorCode.NONE
         # The result for each partition, in request order.
-        self.answers: list[ErrorCode] = []
+        self.errors: list[ErrorCode] = []
         # The number of unfinished writes, plus 1 until all writes have been started, so that the response is not sent
         # early.
         self.slices_left = 1
@@ -70,8 +70,8 @@ class _PendingDelete:
         self._error = self._error or error
         self.slices_left -= 1
         if not self.slices_left:
-            answers = () if self._error else tuple(self.answers)
-            reply(self._to, DeleteOffsetsResult(client_error_of(self._error), answers))
+            errors = () if self._error else tuple(self.errors)
+            reply(self._to, DeleteOffsetsResult(client_error_of(self._error), errors))
 
 
 class GroupOffsets:
@@ -324,7 +324,7 @@ class GroupOffsets:
         self, partitions: tuple[PartitionKey, ...], group: GroupInUse, pending: _PendingDelete
     ) -> None:
         subscribed = {topic: is_subscribed(group, topic) for topic in {topic for topic, _ in partitions}}
-        pending.answers += [
+        pending.errors += [
             ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if subscribed[topic] else ErrorCode.NONE
             for topic, _ in partitions
         ]

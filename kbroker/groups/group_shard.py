@@ -17,7 +17,6 @@ from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.added_partitions import AddedPartitions
-from kbroker.groups.answers import REPLY_ITEMS, refusal, reply
 from kbroker.groups.committed_offsets import SUBSCRIBING, is_of_other_topic
 from kbroker.groups.context import Addition, GroupContext
 from kbroker.groups.events import (
@@ -44,6 +43,7 @@ from kbroker.groups.kinds import CLASSIC, KINDS, SHARE, module_of
 from kbroker.groups.loaded_groups import LoadedGroup, LoadedGroups
 from kbroker.groups.records import KEY_RULES, Entry, Record, read_record
 from kbroker.groups.refusals import RAISE_LIMIT
+from kbroker.groups.responses import REPLY_ITEMS, refusal, reply
 from kbroker.groups.write_behind import Waiter, WriteBehind
 from kbroker.observe import logs
 from kbroker.replication.partition import Partition
@@ -104,7 +104,7 @@ class HostedGroup:
         effects = self._decide(event)
         # Fast path for the usual case: a single response that has no write to wait for.
         if len(effects) == 1 and isinstance(effects[0], Reply) and not self.is_behind:
-            reply(effects[0].to, effects[0].answer)
+            reply(effects[0].to, effects[0].response)
         elif effects:
             self._carry_out(effects)
         self.set_alarm()
@@ -218,7 +218,7 @@ class HostedGroup:
         if self._behind is not None and self._behind.is_behind:
             self._behind.hold(waiter)
         elif isinstance(waiter, Reply):
-            reply(waiter.to, waiter.answer)
+            reply(waiter.to, waiter.response)
         else:
             waiter(ErrorCode.NONE)
 
@@ -262,7 +262,7 @@ class HostedGroup:
         self.retire()
         for effect in self.group.close(ErrorCode.NOT_COORDINATOR, self.shard.now()):
             if isinstance(effect, Reply):
-                reply(effect.to, effect.answer)
+                reply(effect.to, effect.response)
 
     # -- Committing and deleting offsets
 

@@ -326,12 +326,12 @@ class PartitionCopy:
         transaction.
         """
         target, tp = self._target, self.tp
-        answer = await target.call(self._writer.send_once, tp[1])
+        response = await target.call(self._writer.send_once, tp[1])
         # If another mirror has appended to the copy, it may have missed no tombstone or marker. So fail this step, which
         # reloads the copy's state.
-        if answer.end_offset != self.end:
+        if response.end_offset != self.end:
             raise target.error_at(tp, ErrorCode.OFFSET_OUT_OF_RANGE)
-        if answer.open_producer_ids:
+        if response.open_producer_ids:
             offset = (await target.offsets([tp], topics_and_configs.LATEST, isolation=READ_COMMITTED))[tp]
             while offset < self.end:
                 offset, _ = await self._check_again(max(offset, self._start), self.end)

@@ -378,11 +378,11 @@ async def _open(
         ends: Counter[str] = Counter()
         for at in range(0, len(tps), PARTITIONS_AT_ONCE):
             some = tps[at : at + PARTITIONS_AT_ONCE]
-            answers = await all_of(
+            responses = await all_of(
                 target.call(writers[name].send, index, is_last=is_last) for name, index in some
             )
-            for (name, _), answer in zip(some, answers, strict=True):
-                ends[name] += answer.end_offset
+            for (name, _), response in zip(some, responses, strict=True):
+                ends[name] += response.end_offset
         return ends
 
     ends = await ask_all(is_last=False)  # after this, every leader rejects writes from mirrors

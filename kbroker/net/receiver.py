@@ -13,7 +13,7 @@ from typing import Any, Final
 from kbroker.errors import ProtocolError
 from kbroker.net.buffers import DECODED_SIZE_MIN, SHARED_SIZE, Buffers
 from kbroker.net.foreign_protocols import HEAD_BYTES, explain_head
-from kbroker.net.responses import UNANSWERED_MAX, ResponseQueue
+from kbroker.net.responses import PENDING_REQUESTS_MAX, ResponseQueue
 from kbroker.net.split_frame import HeldRequest, SplitFrame
 from kbroker.net.streams import AGAIN, LOUD_BYTES_MIN, PORTION_BYTES, Stream, closed
 from kbroker.protocol.frames import FRAME_SIZE_MIN, SIZE_BYTES
@@ -223,7 +223,7 @@ class Receiver:
                 self._watch()
         except Exception as error:  # noqa: BLE001 - an error boundary: one connection must not end the event loop
             return self.close(error)
-        if len(self._responses.waiting) >= UNANSWERED_MAX and self._responses.open:
+        if len(self._responses.waiting) >= PENDING_REQUESTS_MAX and self._responses.open:
             self._watch()
 
     def _receive_decrypted(self) -> None:
@@ -397,7 +397,7 @@ class Receiver:
             return False
         # Do not blame the peer if reading is paused because the broker's responses are not ready. A peer that does not
         # read its responses is still checked.
-        if len(self._responses.waiting) >= UNANSWERED_MAX and not self._responses.socket_full:
+        if len(self._responses.waiting) >= PENDING_REQUESTS_MAX and not self._responses.socket_full:
             return False
         return frame.is_too_slow()
 

@@ -41,9 +41,9 @@ from kbroker.turn import BulkConnection, Sender, Turn
 # reader. File regions do not count, because they are read only when they can be sent.
 UNSENT_BYTES_MAX: Final = 4 << 20
 # The most unanswered requests on one connection. Standard producers keep 5 in flight, and load generators hundreds.
-UNANSWERED_MAX: Final = 256
+PENDING_REQUESTS_MAX: Final = 256
 # An encoded response of up to this size is not added to `unsent_bytes` when its `Slot` is filled, but only when it is
-# about to be sent. That saves work for each Produce response. At most 256 KiB (UNANSWERED_MAX such responses) are
+# about to be sent. That saves work for each Produce response. At most 256 KiB (PENDING_REQUESTS_MAX such responses) are
 # uncounted.
 SLOT_BYTES_UNCOUNTED_MAX: Final = 1 << 10
 # When limiting how much a connection sends at a time, each send counts as at least this many bytes, because its system
@@ -125,7 +125,7 @@ class ResponseQueue(Sender, BulkConnection):
 
     def are_many(self) -> bool:
         """Return whether so many responses are pending or unsent that no further request may be read."""
-        return len(self.waiting) >= UNANSWERED_MAX or self.unsent_bytes > UNSENT_BYTES_MAX
+        return len(self.waiting) >= PENDING_REQUESTS_MAX or self.unsent_bytes > UNSENT_BYTES_MAX
 
     def is_awaited(self) -> bool:
         """Return whether the peer is waiting for a response, as opposed to not reading from a full socket."""
@@ -196,7 +196,7 @@ class ResponseQueue(Sender, BulkConnection):
             size += len(piece)
         is_joined = (
             self._tls
-            or len(pieces) >= UNANSWERED_MAX
+            or len(pieces) >= PENDING_REQUESTS_MAX
             or size < max(GATHER_BYTES_MAX, JOINED_PIECE_BYTES_MAX * len(pieces))
         )
         return self.put(b"".join(pieces) if is_joined else pieces)

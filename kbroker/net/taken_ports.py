@@ -22,11 +22,13 @@ def refuse_served_port(host: str, port: int) -> None:
     wildcard address, and the more specific socket would then take the other server's clients.
     """
     is_needed = port != 0 and sys.platform != "linux"
-    if is_needed and any(_answers(each, port) for each in _LOOPBACKS_OF_WILDCARD.get(host, [host])):
+    if is_needed and any(
+        _accepts_connections(each, port) for each in _LOOPBACKS_OF_WILDCARD.get(host, [host])
+    ):
         raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
 
 
-def _answers(host: str, port: int) -> bool:
+def _accepts_connections(host: str, port: int) -> bool:
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             probe.settimeout(PROBE_SECONDS_MAX)

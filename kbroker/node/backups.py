@@ -110,7 +110,7 @@ def new_backup(
     """Build the backup. If `bucket` is None, return None and reject the controller's backup calls with NO_BUCKET."""
     if bucket is None:
         for number in BACKUP_METHODS:
-            calls.serve(Method(number, list[Any], list[str]), lambda _, answer: answer([NO_BUCKET]))
+            calls.serve(Method(number, list[Any], list[str]), lambda _, respond: respond([NO_BUCKET]))
         return None
     from kbroker.bucket.backup import Backup
     from kbroker.bucket.context import BackupContext

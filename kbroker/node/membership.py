@@ -122,7 +122,7 @@ class Membership:
         self._closed = False
         self._has_given_up_lease = False
         # When the pending `confirm_majority` request was sent, or infinity if none is pending.
-        self._unanswered_since = inf
+        self._no_response_since = inf
         # Whether the broker has been in all its in-sync sets at least once. Until then it reports that it is not ready, so
         # that a rolling restart does not stop the next broker.
         self._caught_up = False
@@ -448,10 +448,10 @@ class Membership:
         """
 
         def responded(result: object = None, error: BaseException | None = None) -> None:
-            self._unanswered_since = inf
+            self._no_response_since = inf
             done(result, error)
 
-        self._unanswered_since = self._clock.monotonic()
+        self._no_response_since = self._clock.monotonic()
         self.log.barrier(responded)
 
     def move_leaders(self, done: Resume) -> None:
@@ -489,7 +489,7 @@ class Membership:
         is_confirmed = partial(self._heartbeats.is_confirmed_since, self._clock.monotonic())
         has_controller = await self._while_majority(self.log.barrier, or_until=is_confirmed)
         # Skip the wait for appended records to be committed if the voters have already been silent for COMMIT_SECONDS.
-        if has_controller or self._clock.monotonic() - self._unanswered_since < COMMIT_SECONDS:
+        if has_controller or self._clock.monotonic() - self._no_response_since < COMMIT_SECONDS:
             await self._committed(services)
         broker, is_fenced = self.registration.entry, False
         if broker is not None and has_controller:
@@ -533,7 +533,7 @@ class Membership:
             is_slow = self._heartbeats.is_in_touch or waited < LEAVE_SECONDS + self.log.slack_seconds
             return bool(errors) or or_until() or not self.has_majority() or not is_slow
 
-        began = min(self._clock.monotonic(), self._unanswered_since)
+        began = min(self._clock.monotonic(), self._no_response_since)
         ask(done)
         await waiting.until(self._clock, is_over, SLOW_LEAVE_SECONDS)
         return errors == [None] or (not errors and or_until())

@@ -196,7 +196,7 @@ def build_services(
         backup=backup,
     )
     calls.serve(
-        IS_ABOVE_THRESHOLD, lambda _, answer: answer([services.disk_retention.survey.is_above_threshold()])
+        IS_ABOVE_THRESHOLD, lambda _, respond: respond([services.disk_retention.survey.is_above_threshold()])
     )
     if services.authenticator and services.authorizer:
         services.authenticator.reports.audit_with(services.authorizer.audit.record_refusal)

@@ -22,11 +22,11 @@ logger = logs.get_logger("cluster")
 # The header of a call: the frame size, the caller's session id, the call's sequence number and the method.
 _CALL = Struct(">i16sqh")
 # The header of a response: the frame size and the sequence number of the call.
-_ANSWER = Struct(">iq")
+_RESPONSE_HEADER = Struct(">iq")
 _SIZE_BYTES = 4
 
 # The call timeout, which is longer than any method needs. On a timeout, the connection and all its calls fail.
-ANSWER_SECONDS = 10.0
+RESPONSE_SECONDS = 10.0
 # After a failure to connect to a broker, calls to that broker fail immediately for this long.
 PAUSE_SECONDS = 0.1
 # The maximum number of calling processes (sessions) whose latest call number is remembered. Above this, the oldest session
@@ -77,7 +77,7 @@ class PeerCalls:
             self.give_up(broker)
 
     def serve(self, handle: Handle) -> None:
-        """Pass the calls of other brokers to `handle(method, request, answer)`."""
+        """Pass the calls of other brokers to `handle(method, request, respond)`."""
         self._connections.serve_connections(partial(self._on_call, handle), _log_failure, Purpose.CALLS)
 
     def _on_call(
@@ -94,12 +94,14 @@ class PeerCalls:
         self._newest[session] = number
         if len(self._newest) > SESSIONS_MAX:
             del self._newest[next(iter(self._newest))]
-        handle(method, bytes(buffer[payload:end]), partial(_answer, connection, number))
+        handle(method, bytes(buffer[payload:end]), partial(_respond, connection, number))
 
 
-def _answer(connection: Connection, number: int, payload: bytes) -> None:
+def _respond(connection: Connection, number: int, payload: bytes) -> None:
     if connection.open:
-        connection.responses.put(_ANSWER.pack(_ANSWER.size - _SIZE_BYTES + len(payload), number) + payload)
+        connection.responses.put(
+            _RESPONSE_HEADER.pack(_RESPONSE_HEADER.size - _SIZE_BYTES + len(payload), number) + payload
+        )
 
 
 def _log_failure(connection: Connection, error: BaseException | None) -> None:
@@ -123,7 +125,7 @@ class _Line:
         self.replace_at: float | None = None
 
     def send(self, number: int, frame: bytes, done: OnResponse) -> None:
-        deadline = self._clock.monotonic() + ANSWER_SECONDS
+        deadline = self._clock.monotonic() + RESPONSE_SECONDS
         self._waiting[number] = deadline, done
         if self._timer is None:
             self._timer = self._clock.call_at(deadline, self._check_deadline)
@@ -142,7 +144,7 @@ class _Line:
         self._unsent = []
 
     def on_frame(self, connection: Connection, buffer: memoryview, start: int, end: int) -> None:
-        payload = start + _ANSWER.size - _SIZE_BYTES
+        payload = start + _RESPONSE_HEADER.size - _SIZE_BYTES
         call = (
             self._waiting.pop(int.from_bytes(buffer[start:payload], "big"), None) if payload <= end else None
         )
@@ -158,7 +160,9 @@ class _Line:
         self._timer = None
         for deadline, _ in self._waiting.values():
             if deadline <= self._clock.monotonic():
-                logger.warning("a broker does not answer calls", broker=self._broker, seconds=ANSWER_SECONDS)
+                logger.warning(
+                    "a broker does not answer calls", broker=self._broker, seconds=RESPONSE_SECONDS
+                )
                 return self.fail()
             self._timer = self._clock.call_at(deadline, self._check_deadline)
             return

@@ -217,16 +217,16 @@ class _Handshake:
         if not self._admits(wire, other):
             return None
         host, own = self._tools.host, self._own()
-        answer = b"" if self._attempt else frame_of(own)
+        response = b"" if self._attempt else frame_of(own)
         if self._further is not None or (self._attempt is None and not other.link):
-            (host.take_connection if self._further is None else self._further.take)(wire, other, answer)
+            (host.take_connection if self._further is None else self._further.take)(wire, other, response)
             self._wire = None
             self.close()
             return self._tell(None)
         if own.node_id < other.node_id and host.has_link(other.node_id):
             return self._refuse(wire, Refusal(Kind.BUSY, f"broker {own.node_id} still has the previous link"))
-        if answer:
-            wire.send(answer)
+        if response:
+            wire.send(response)
         if own.node_id > other.node_id:
             self._admitted = other
             return None

@@ -132,7 +132,7 @@ def refusal_of(request: Any, version: int, error: KafkaError) -> Work[Any]:
 
 
 def _refuse_each(
-    asked: Struct, answer: Struct, path: Path, version: int, code: int, users: set[str]
+    asked: Struct, response: Struct, path: Path, version: int, code: int, users: set[str]
 ) -> Work[None]:
     level, below = path[0], path[1:]
     for element in getattr(asked, level.request) or ():
@@ -141,10 +141,10 @@ def _refuse_each(
             if element.name in users:
                 continue
             users.add(element.name)
-        result = answer
+        result = response
         if level.response:
-            struct, naming = counterpart_of(element, answer, level, version)
-            getattr(answer, level.response).append(result := struct(**naming))
+            struct, naming = counterpart_of(element, response, level, version)
+            getattr(response, level.response).append(result := struct(**naming))
         if below:
             yield from _refuse_each(element, result, below, version, code, users)
         else:

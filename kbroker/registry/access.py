@@ -239,11 +239,11 @@ class Logins:
         for credentials in logins:
             try:
                 async with self.connection(credentials, is_proven=is_proven) as connection:
-                    answer = await connection.ask(
+                    response = await connection.ask(
                         DescribeClusterRequest(include_cluster_authorized_operations=True)
                     )
-                    raise_error(answer)
-                return _Session(self, credentials, answer.cluster_authorized_operations)
+                    raise_error(response)
+                return _Session(self, credentials, response.cluster_authorized_operations)
             except Refusal as refusal:
                 if refusal.code is not Code.NOT_AUTHENTICATED:
                     raise
@@ -346,12 +346,12 @@ class _Session:
         if self._is_producer is None:
             request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
             async with self._logins.connection(self._credentials, is_proven=True) as connection:
-                answer = await connection.ask(request, newest=4)
-                is_denied = answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+                response = await connection.ask(request, newest=4)
+                is_denied = response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
                 # COORDINATOR_LOAD_IN_PROGRESS means that the user is authorized, because the broker checks the
                 # permission before it waits for a block of producer ids.
-                if not is_denied and answer.error_code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
-                    raise_error(answer)
+                if not is_denied and response.error_code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+                    raise_error(response)
             self._is_producer = not is_denied
         return self._is_producer
 
@@ -363,8 +363,8 @@ class _Session:
             include_topic_authorized_operations=True,
         )
         async with self._logins.connection(self._credentials, is_proven=True) as connection:
-            answer = await connection.ask(request, oldest=8, newest=TOPIC_IDS_FROM)
-        return {topic.name: topic.topic_authorized_operations for topic in answer.topics}
+            response = await connection.ask(request, oldest=8, newest=TOPIC_IDS_FROM)
+        return {topic.name: topic.topic_authorized_operations for topic in response.topics}
 
 
 def _keep(recent: dict[bytes, T], digest: bytes, value: T) -> None:

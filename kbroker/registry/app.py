@@ -57,7 +57,7 @@ def build_app(site: Site, registry: Registry, logins: Logins | None, audit: Audi
     return Guard(
         App(registry, logins, audit),
         headers=API_HEADERS,
-        answers_to=site.answers_to,
+        accepts_host=site.accepts_host,
         refusal=lambda offence: _response_of(Refusal(Code.FOREIGN_SITE, _OFFENCES[offence])),
     )
 
@@ -72,7 +72,7 @@ class App:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
         try:
-            response = await self._answer(scope, receive)
+            response = await self._respond(scope, receive)
         except Refusal as refusal:
             response = _response_of(refusal, self._logins.schemes if self._logins else ())
         except SchemaError as error:
@@ -85,7 +85,7 @@ class App:
         self._statuses[response.status] += 1
         await response(scope, receive, send)
 
-    async def _answer(self, scope: Scope, receive: Receive) -> Response:
+    async def _respond(self, scope: Scope, receive: Receive) -> Response:
         path = "/" + scope["path"].strip("/")  # a client's base URL may end with a slash
         store = self._registry.store
         # Report a rejected login as unhealthy, because waiting does not fix it and other instances may still work.

@@ -414,10 +414,10 @@ Handler = Callable[[Call], Awaitable[Any]]
 
 
 def _always(value: Any) -> Handler:
-    async def answer(_: Call) -> Any:
+    async def respond(_: Call) -> Any:
         return value
 
-    return answer
+    return respond
 
 
 _CONFIG: dict[str, Handler] = {"GET": get_config, "PUT": set_config, "DELETE": delete_config}

@@ -47,7 +47,7 @@ class Site:
         """Whether requests must authenticate with broker credentials."""
         return self.requires_login or (self.is_shared and not self.insecure)
 
-    def answers_to(self, name: str) -> bool:
+    def accepts_host(self, name: str) -> bool:
         """Return whether to accept this name in a Host header.
 
         A shared registry without `host_names` accepts any name, because it cannot know its DNS names.

@@ -194,8 +194,8 @@ class SchemaTopic:
         )
 
         async def ask() -> int:
-            answer = await (await self._cluster.leader(self.name, 0)).ask(request, newest=7)
-            part = answer.topics[0].partitions[0]
+            response = await (await self._cluster.leader(self.name, 0)).ask(request, newest=7)
+            part = response.topics[0].partitions[0]
             if part.error_code:
                 raise error_about(f"the topic {self.name}", part.error_code)
             return int(part.offset)
@@ -209,9 +209,9 @@ class SchemaTopic:
             leader = await self._cluster.leader(self.name, 0)
             if not leader.offers(DescribeHistoryRequest):
                 return []
-            answer = await leader.ask(DescribeHistoryRequest())
-            raise_error(answer)
-            return [f"{fork.history_id:x}" for fork in answer.forks]
+            response = await leader.ask(DescribeHistoryRequest())
+            raise_error(response)
+            return [f"{fork.history_id:x}" for fork in response.forks]
 
         return await self._retry(ask)
 

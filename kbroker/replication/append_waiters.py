@@ -87,7 +87,7 @@ class AppendWaiters:
         self.has_deadlines = True
         return True
 
-    def answer_written(self, log: PartitionLog) -> None:
+    def complete_written(self, log: PartitionLog) -> None:
         """Call the WRITTEN waiters whose records the log has written."""
         waiters = self._written
         if waiters:
@@ -95,7 +95,7 @@ class AppendWaiters:
             while waiters and waiters[0][0] <= written:
                 waiters.popleft()[2](_NO_ERROR)
 
-    def answer_committed(self, high_watermark: int) -> None:
+    def complete_committed(self, high_watermark: int) -> None:
         """Call the COMMITTED waiters whose records are below the high watermark."""
         waiters = self._committed
         while waiters and waiters[0][0] <= high_watermark:

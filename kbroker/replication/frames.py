@@ -1,8 +1,8 @@
 """The frames between a follower and a leader. Their layouts are fixed for speed, as each commit needs four frames.
 
 A follower gives each fetch of a partition a number, which identifies the fetch until it ends. A follower's frame is a
-REQUEST, followed by its FORGET, FETCH and PROGRESS entries. A leader's frame is an ANSWER, followed by its INVITATION
-entries and then its PART entries. Each PART is followed by its record batches.
+REQUEST, followed by its FORGET, FETCH and PROGRESS entries. A leader's frame is a RESPONSE_HEADER, followed by its
+INVITATION entries and then its PART entries. Each PART is followed by its record batches.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ FETCH: Final = Struct(">q16siiqiqq")
 PROGRESS: Final = Struct(">qqq?")
 
 # The header of a leader's frame: version, and the counts of INVITATION and PART entries.
-ANSWER: Final = Struct(">hii")
+RESPONSE_HEADER: Final = Struct(">hii")
 # Asks the follower to start fetching a partition that has records: topic id, partition, leader epoch.
 INVITATION: Final = Struct(">16sii")
 # The response to one fetch: its number, kind, epoch, offset, high watermark, log start, and payload size in bytes.
@@ -64,7 +64,7 @@ WANTS_PRODUCERS: Final = -2
 
 # The most responses with records that the leader sends without an acknowledgement. With two, the next response travels
 # while the follower processes the first. Records that are appended meanwhile are combined into one response.
-ANSWERS_IN_FLIGHT_MAX: Final = 2
+RESPONSES_IN_FLIGHT_MAX: Final = 2
 # The most entries of one kind in a frame, which limits how long one frame blocks the event loop. For example, a
 # follower takes about 10 ms to create the folders of 200 new partitions.
 ENTRIES_MAX: Final = 200

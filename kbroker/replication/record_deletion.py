@@ -53,16 +53,16 @@ def delete_local(
     log = partition.log
     before, deadline = log.start, partition.clock.monotonic() + timeout_ms * 0.001
 
-    def answer(error: ErrorCode) -> None:
+    def respond(error: ErrorCode) -> None:
         done(-1 if error else partition.start, KafkaError(error) if error else None)
 
     def saved(error: BaseException | None) -> None:
         if error is not None:
             done(-1, KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)))
         elif partition.leading is not None:
-            partition.leading.when_deleted(target, deadline, answer)
+            partition.leading.when_deleted(target, deadline, respond)
         else:
-            answer(
+            respond(
                 ErrorCode.NONE if partition.is_leader else partition.gone or ErrorCode.NOT_LEADER_OR_FOLLOWER
             )
 

@@ -68,7 +68,7 @@ OFFLOAD_ITEMS = 50
 # After a leader refuses a deletion, that partition is skipped for this long, so that it does not block the others.
 REFUSED_SECONDS = 5.0
 # A leader's partitions are skipped while a request to that leader has been pending for longer than this.
-ANSWER_SECONDS = 2.0
+RESPONSE_SECONDS = 2.0
 
 
 def release_deleted(partition: Partition, now_ms: int) -> bool:
@@ -110,7 +110,7 @@ class Deletions:
     def can_ask(self, partition: Partition) -> bool:
         """Return whether the partition's leader is responsive, and has not recently refused a request for it."""
         now, key = self._clock.monotonic(), (partition.topic_id, partition.tp.partition)
-        is_silent = now - self._asked_at.get(partition.leader, now) > ANSWER_SECONDS
+        is_silent = now - self._asked_at.get(partition.leader, now) > RESPONSE_SECONDS
         return not is_silent and self._refused_until.get(key, now) <= now
 
     def ask(self, chosen: Mapping[Partition, Old], *, now_ms: int, age_ms_min: int) -> None:
@@ -139,9 +139,9 @@ class Deletions:
             by_leader.setdefault(partition.leader, []).append(each)
         for leader, some in sorted(by_leader.items()):
             self._asked_at.setdefault(leader, now)
-            self._calls.call(leader, method, (self._node_id, some), partial(self._answered, leader, some))
+            self._calls.call(leader, method, (self._node_id, some), partial(self._on_response, leader, some))
 
-    def _answered(
+    def _on_response(
         self, leader: BrokerId, deletions: Sequence[Deletion | Offload], accepted: list[bool] | None
     ) -> None:
         self._asked_at.pop(leader, None)
@@ -155,18 +155,18 @@ class Deletions:
 
     # -- serving requests, as the leader
 
-    def _serve(self, request: tuple[int, list[Deletion]], answer: Callable[[list[bool]], None]) -> None:
+    def _serve(self, request: tuple[int, list[Deletion]], respond: Callable[[list[bool]], None]) -> None:
         broker, deletions = request
-        answer([self.is_serving and self._delete(each, broker) for each in deletions] or [True])
+        respond([self.is_serving and self._delete(each, broker) for each in deletions] or [True])
 
     def _serve_offloads(
-        self, request: tuple[int, list[Offload]], answer: Callable[[list[bool]], None]
+        self, request: tuple[int, list[Offload]], respond: Callable[[list[bool]], None]
     ) -> Work[None]:
         accepted = []
         for each in request[1]:
             accepted.append(self.is_serving and self._offload(each))
             yield OFFLOAD_ITEMS
-        answer(accepted or [True])
+        respond(accepted or [True])
 
     def _partition_of(self, asked: Deletion | Offload) -> Partition | None:
         """Return the requested partition, or None if it is not open or its topic id or leader epoch has changed."""

@@ -20,7 +20,7 @@ from kbroker.config.tiering import is_tiered
 from kbroker.cooperative import Event, Queue, Steps
 from kbroker.coordination.calls import Calls
 from kbroker.model import BrokerId
-from kbroker.retention.deletions import ANSWER_SECONDS, ASK_TIERED_BYTES
+from kbroker.retention.deletions import ASK_TIERED_BYTES, RESPONSE_SECONDS
 
 
 class _Known(NamedTuple):
@@ -47,7 +47,7 @@ class Neighbours:
                 self._calls.call(
                     BrokerId(id), ASK_TIERED_BYTES, [volume], partial(self._take, id, others[id])
                 )
-            while self._awaited.intersection(asked) and (yield from self._responded.wait(ANSWER_SECONDS)):
+            while self._awaited.intersection(asked) and (yield from self._responded.wait(RESPONSE_SECONDS)):
                 pass
         if others.keys() - self._known.keys():
             return None

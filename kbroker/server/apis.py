@@ -17,11 +17,11 @@ from kbroker.server.needs import NOTHING, Needs, on_cluster, on_each, on_group
 if TYPE_CHECKING:
     from kbroker.cooperative import Steps
     from kbroker.server.call import Call
-    from kbroker.server.large_requests import Answer
+    from kbroker.server.large_requests import HandlerResult
     from kbroker.server.produce_fast_path import FastPath
     from kbroker.server.services import Services
 
-    Handler = Callable[[Services, Call, Any], Answer | Steps[Answer]]
+    Handler = Callable[[Services, Call, Any], HandlerResult | Steps[HandlerResult]]
     Decoder = Callable[[memoryview], Any]
     FastPathOf = Callable[[Services, int], FastPath | None]
 

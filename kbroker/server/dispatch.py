@@ -230,29 +230,29 @@ class Dispatcher:
         meter = row.meter
         arrived = 0.0 if meter is None else meter.now()
         try:
-            answer: Any
+            result: Any
             if produce is None and row.fast_path is not None:
                 produce = row.fast_path.read(call, body)
             if produce is not None:
-                answer = produce.serve()
+                result = produce.serve()
             else:
                 request = row.decode(body)
                 if meter is not None and self._tracer is not None:
                     meter = _begin_trace(self._tracer, meter, call, request, arrived)
-                answer = self._call_handler(connection, call, row, request, len(body))
-            if type(answer) is not Slot and not isinstance(answer, Message) and answer is not NO_RESPONSE:
+                result = self._call_handler(connection, call, row, request, len(body))
+            if type(result) is not Slot and not isinstance(result, Message) and result is not NO_RESPONSE:
                 failed = partial(self._failed, connection, call, row, meter, arrived)
-                answer = self._driver.start(
-                    call, answer, failed, partial(quotas.handled, call) if began else None
+                result = self._driver.start(
+                    call, result, failed, partial(quotas.handled, call) if began else None
                 )
-            if type(answer) is not Slot and isinstance(answer, Message):
+            if type(result) is not Slot and isinstance(result, Message):
                 if began:
                     quotas.handled(call, quotas.now() - began)
                 if responses.stamp is not None:
-                    responses.stamp(answer)
-                responses.put(encode_response(answer, row.version, correlation_id))
+                    responses.stamp(result)
+                responses.put(encode_response(result, row.version, correlation_id))
                 if meter is not None:
-                    meter.count_errors(answer)
+                    meter.count_errors(result)
                     meter.ended(arrived)
                 return produce
         except ProtocolError:
@@ -263,10 +263,10 @@ class Dispatcher:
             return None
         if began:
             quotas.handled(call, quotas.now() - began)
-        if type(answer) is Slot:
+        if type(result) is Slot:
             if meter is not None:
-                answer.measure(meter, arrived)
-            self._put_slot(connection, row.version, correlation_id, answer)
+                result.measure(meter, arrived)
+            self._put_slot(connection, row.version, correlation_id, result)
         elif meter is not None:
             meter.ended(arrived)
         return produce

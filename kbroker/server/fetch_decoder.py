@@ -23,7 +23,7 @@ from kbroker.protocol.messages.fetch import (
     ForgottenTopic,
     ReplicaState,
 )
-from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS
+from kbroker.server.fetch_responses import FIRST_WITH_TOPIC_IDS
 
 if TYPE_CHECKING:
     from mypy_extensions import i64  # a native integer in the compiled build

@@ -48,8 +48,8 @@ from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random
 from kbroker.security.acls import Resource
 from kbroker.server.call import Access, Call
-from kbroker.server.fetch_answers import PartitionAnswer, TopicKey
 from kbroker.server.fetch_decoder import AnyPartition
+from kbroker.server.fetch_responses import PartitionFetchResponse, TopicKey
 from kbroker.server.recent_uses import READ_TOPIC, SESSION_NOTE_SECONDS, USES_MAX
 from kbroker.storage.segments.region import Region
 from kbroker.storage.segments.scan import NotCached
@@ -97,7 +97,7 @@ class WaitingRequest(Protocol):
 
     def ready(self) -> None: ...
 
-    def answer_now(self) -> None: ...
+    def respond_now(self) -> None: ...
 
 
 class SessionPartition(Watcher):
@@ -171,7 +171,7 @@ class SessionPartition(Watcher):
             self.watched = False
             self.partition.unwatch(self)
 
-    def is_changed(self, data: PartitionAnswer) -> bool:
+    def is_changed(self, data: PartitionFetchResponse) -> bool:
         """Tell whether the high watermark or the log start differs from the last response."""
         return data.high_watermark != self.sent_watermark or data.log_start_offset != self.sent_start
 
@@ -202,7 +202,7 @@ class SessionPartition(Watcher):
         wait: bool = True,
         optional: bool = False,
         requester: Requester | None = None,
-    ) -> PartitionAnswer:
+    ) -> PartitionFetchResponse:
         """Read up to `room` bytes of records. If `wait` is false, raise NotCached instead of blocking on the disk.
 
         With `at_least_one`, the first batch may exceed `room`. `aborted_before` is the number of aborted transactions that
@@ -264,7 +264,7 @@ class SessionPartition(Watcher):
             self.not_loaded = missing.with_traceback(None)
             records, aborted = b"", NO_ABORTED if self.session.decided_only else None
         assert partition is not None
-        return PartitionAnswer(
+        return PartitionFetchResponse(
             self.topic,
             self.index,
             partition.high_watermark,
@@ -287,14 +287,14 @@ class SessionPartition(Watcher):
             return start <= self.offset <= end
         return start <= self.offset < end and partitions.has_lease()
 
-    def _nearer_replica(self, partition: Partition, rack: str) -> PartitionAnswer | None:
+    def _nearer_replica(self, partition: Partition, rack: str) -> PartitionFetchResponse | None:
         """Return an answer that redirects the consumer to a follower in its rack (KIP-392), or None to serve it here."""
         if partition.following is not None:
             partition.following.note_reader()
         replica = -1 if partition.leading is None else partition.leading.read_replica(rack, self.offset)
         if replica < 0:
             return None
-        return PartitionAnswer(
+        return PartitionFetchResponse(
             self.topic,
             self.index,
             partition.high_watermark,
@@ -304,7 +304,7 @@ class SessionPartition(Watcher):
             read_replica=replica,
         )
 
-    def _diverging_epoch(self, partition: Partition) -> PartitionAnswer | None:
+    def _diverging_epoch(self, partition: Partition) -> PartitionFetchResponse | None:
         """Return an answer with the diverging epoch if the client's position diverges from the log (KIP-595), or None.
 
         As in Kafka, raises KafkaError with OFFSET_OUT_OF_RANGE for an epoch that the log does not know.
@@ -314,7 +314,7 @@ class SessionPartition(Watcher):
             raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
         if epoch == self.last_fetched_epoch and end >= self.offset:
             return None
-        return PartitionAnswer(
+        return PartitionFetchResponse(
             self.topic,
             self.index,
             partition.high_watermark,
@@ -324,9 +324,11 @@ class SessionPartition(Watcher):
             diverging_epoch=EpochEndOffset(epoch=epoch, end_offset=end),
         )
 
-    def refusal(self, error: ErrorCode) -> PartitionAnswer:
-        """Return a `PartitionAnswer` with an error code and no records or offsets."""
-        return PartitionAnswer(self.topic, self.index, -1, -1, -1, aborted=NO_ABORTED, error_code=error)
+    def refusal(self, error: ErrorCode) -> PartitionFetchResponse:
+        """Return a `PartitionFetchResponse` with an error code and no records or offsets."""
+        return PartitionFetchResponse(
+            self.topic, self.index, -1, -1, -1, aborted=NO_ABORTED, error_code=error
+        )
 
 
 def _aborted_in(partition: Partition, offset: int, region: Region, *, wait: bool) -> list[AbortedTransaction]:
@@ -341,20 +343,20 @@ class ReadResult:
 
     __slots__ = (
         "aborted",
-        "answers",
         "failed",
         "is_full",
         "is_loading",
         "not_cached",
+        "responses",
         "sifted_headers",
         "size",
     )
 
     def __init__(self) -> None:
-        self.answers: list[tuple[SessionPartition, PartitionAnswer]] = []
+        self.responses: list[tuple[SessionPartition, PartitionFetchResponse]] = []
         # The total size of the records, in bytes.
         self.size = 0
-        # The number of aborted transactions in `answers`.
+        # The number of aborted transactions in `responses`.
         self.aborted = 0
         # Whether a partition has an error other than damage, a diverging epoch or a preferred replica. If so, the
         # response is sent immediately.
@@ -521,12 +523,12 @@ class FetchSession:
                     # Move the partition to the end, so that the next read starts with the other partitions.
                     del ready[entry]
                     ready[entry] = None
-                found.answers.append((entry, data))
+                found.responses.append((entry, data))
             elif data.is_refusal():
                 # Damage does not end the wait, because clients would retry at once.
                 if not (entry.met_damage and data.error_code == ErrorCode.KAFKA_STORAGE_ERROR):
                     found.failed = True
-                found.answers.append((entry, data))
+                found.responses.append((entry, data))
             else:
                 end = data.last_stable_offset if self.decided_only else data.high_watermark
                 if room >= ROOM_MIN and entry.offset >= end and missing is None:
@@ -536,22 +538,22 @@ class FetchSession:
                 elif found.size and (missing is None or room < ROOM_MIN):
                     found.is_full = True
                 if not incremental:
-                    found.answers.append((entry, data))
+                    found.responses.append((entry, data))
                 elif entry.is_changed(data):
                     self.unsent_changes[entry] = None
-                    found.answers.append((entry, data))
+                    found.responses.append((entry, data))
 
     def undo_read(
-        self, entries: list[SessionPartition], found: ReadResult, answers_before: int
+        self, entries: list[SessionPartition], found: ReadResult, responses_before: int
     ) -> list[NotCached]:
         """Remove the reads of `entries` from `found`, and put those partitions first in the read order.
 
-        `answers_before` is the length of `found.answers` before the reads. Return the batch headers that must be loaded
+        `responses_before` is the length of `found.responses` before the reads. Return the batch headers that must be loaded
         before the next attempt.
         """
         self.ready = dict.fromkeys(entries) | self.ready
-        while len(found.answers) > answers_before:
-            entry, data = found.answers.pop()
+        while len(found.responses) > responses_before:
+            entry, data = found.responses.pop()
             found.size -= data.size
             found.aborted -= len(data.aborted) if data.aborted else 0
             found.sifted_headers -= entry.sifted_headers if data.size else 0
@@ -579,13 +581,13 @@ class FetchSession:
         """Add the partitions whose offsets changed while the request waited, because KIP-227 requires reporting each
         change.
         """
-        for entry, _ in found.answers:
+        for entry, _ in found.responses:
             self.unsent_changes.pop(entry, None)
             yield 1
         for entry in list(self.unsent_changes):
             data = entry.read(partitions, 0, at_least_one=False, requester=requester)
             if data.error_code or entry.is_changed(data):
-                found.answers.append((entry, data))
+                found.responses.append((entry, data))
             yield 1
         self.unsent_changes.clear()
 
@@ -612,9 +614,9 @@ class FetchSession:
         """Mark all partitions as ready, in the order in which the consumer listed them."""
         self.ready = dict.fromkeys(self.entries.values())
 
-    def mark_sent(self, answers: list[tuple[SessionPartition, PartitionAnswer]]) -> None:
+    def mark_sent(self, responses: list[tuple[SessionPartition, PartitionFetchResponse]]) -> None:
         """Remember the high watermarks and log start offsets that a response sent, and count its bytes in the metrics."""
-        for entry, data in answers:
+        for entry, data in responses:
             if data.size and entry.partition is not None:
                 entry.partition.traffic.fetched(data.size)
             entry.sent_watermark = data.high_watermark

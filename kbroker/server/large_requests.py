@@ -24,7 +24,7 @@ P = TypeVar("P")
 A = TypeVar("A")
 R = TypeVar("R")
 
-Answer = Message | Slot | NoResponse
+HandlerResult = Message | Slot | NoResponse
 # A callback that a handler may return in place of a response, if the handler has paused at least once. The callback
 # receives the request's bound `Slot`, and fills it later.
 Filler = Callable[[Slot], None]
@@ -33,20 +33,20 @@ Filler = Callable[[Slot], None]
 def each_partition(
     topics: Iterable[T],
     partitions_of: Callable[[T], Iterable[P]],
-    answer: Callable[[T, P], A],
-    topic_answer: Callable[[T, list[A]], R],
+    build_partition: Callable[[T, P], A],
+    build_topic: Callable[[T, list[A]], R],
 ) -> Work[list[R]]:
-    """Call `answer` for each partition and `topic_answer` for each topic, yielding in between.
+    """Call `build_partition` for each partition and `build_topic` for each topic, yielding in between.
 
     Return the topics' results.
     """
     results = []
     for topic in topics:
-        answers = []
+        partitions = []
         for asked in partitions_of(topic):
-            answers.append(answer(topic, asked))
+            partitions.append(build_partition(topic, asked))
             yield 1
-        results.append(topic_answer(topic, answers))
+        results.append(build_topic(topic, partitions))
         yield 1
     return results
 
@@ -85,10 +85,10 @@ class Driver:
     def start(
         self,
         call: Call,
-        work: Steps[Answer],
+        work: Steps[HandlerResult],
         failed: Callable[[BaseException], None] | None = None,
         spent: Callable[[float], None] | None = None,
-    ) -> Answer:
+    ) -> HandlerResult:
         """Run a handler's first step. Return its result if it finishes, otherwise the slot that will receive the response.
 
         An error in the first step is raised. A later error is passed to `failed`, or to the slot if `failed` is None.
@@ -110,11 +110,11 @@ class Driver:
 
     async def respond(self, call: Call, returned: Any) -> Any:
         """Wait for a handler's result and return the response, for a caller that has no connection."""
-        answer = self.start(call, response_of(returned))
-        if not isinstance(answer, Slot):
-            return answer
+        result = self.start(call, response_of(returned))
+        if not isinstance(result, Slot):
+            return result
         relayed: Awaited[Message | BaseException] = Awaited()
-        answer.relay_to(relayed)
+        result.relay_to(relayed)
         if isinstance(response := await result_of(relayed), BaseException):
             raise response
         return response
@@ -139,7 +139,7 @@ class _Running:
         self,
         driver: Driver,
         call: Call,
-        handler: Job[Answer],
+        handler: Job[HandlerResult],
         failed: Callable[[BaseException], None] | None,
         spent: Callable[[float], None] | None,
     ) -> None:
@@ -180,33 +180,33 @@ class _Running:
         handler, driver = self._job, self._driver
         if self._spent is not None:
             self._spent(handler.seconds - first_seconds)
-        answering = self._answering(handler.result, many=is_large(handler.items))
-        self._job = Job(answering, driver.queue, expected=(Exception,))
-        self._job.report_to(self._answered, partial(driver.turn.settle, self))
+        delivery = self._deliver(handler.result, many=is_large(handler.items))
+        self._job = Job(delivery, driver.queue, expected=(Exception,))
+        self._job.report_to(self._delivered, partial(driver.turn.settle, self))
         return self._job.start()
 
-    def _answered(self, error: BaseException | None) -> None:
+    def _delivered(self, error: BaseException | None) -> None:
         return self.end() if error is None else self.failed(error)
 
-    def _answering(self, answer: Any, *, many: bool) -> Steps[None]:
+    def _deliver(self, result: Any, *, many: bool) -> Steps[None]:
         """Deliver the handler's result.
 
         `many` means that the handler has processed many items. The response is then awaited and encoded in slices before
         the connection's next request is read.
         """
-        if callable(answer):
+        if callable(result):
             self.slot.drop_on_lost()
-            filler: Filler = answer
+            filler: Filler = result
             return filler(self.slot)
-        if isinstance(answer, Slot):
+        if isinstance(result, Slot):
             if not many:
-                return self._follow(answer, self._give)
+                return self._follow(result, self._give)
             relayed: Awaited[Any] = Awaited()
-            self._follow(answer, relayed)
-            answer = yield from relayed
-        if many and isinstance(answer, Message):
-            return (yield from self._give_in_slices(answer))
-        return self._give(answer)
+            self._follow(result, relayed)
+            result = yield from relayed
+        if many and isinstance(result, Message):
+            return (yield from self._give_in_slices(result))
+        return self._give(result)
 
     def _follow(self, slot: Slot, to: Callable[[Any], None]) -> None:
         self._followed = slot, to
@@ -226,13 +226,13 @@ class _Running:
                 slot.on_lost()
                 to(NO_RESPONSE)
 
-    def _give(self, answer: Message | NoResponse | BaseException) -> None:
+    def _give(self, response: Message | NoResponse | BaseException) -> None:
         self._followed = None
         self.slot.drop_on_lost()
-        if isinstance(answer, Message):
-            self.slot.fill(answer)
-        elif isinstance(answer, BaseException):
-            self.slot.fail(answer)
+        if isinstance(response, Message):
+            self.slot.fill(response)
+        elif isinstance(response, BaseException):
+            self.slot.fail(response)
         else:
             self.slot.fill_encoded(b"")
 

@@ -42,7 +42,7 @@ class _CachedTopic:
         self.partitions = partitions
         self.plain = not any(each.error_code or each.offline_replicas for each in partitions)
 
-    def answers(self, topic: Topic, versions: list[int], view: View) -> bool:
+    def is_valid_for(self, topic: Topic, versions: list[int], view: View) -> bool:
         """Return whether the cached list is still valid.
 
         A list without errors or offline replicas is valid for every Metadata version.
@@ -80,7 +80,7 @@ class MetadataCache:
         """Return the partition entries of `topic` for a response. They are shared, so do not modify them."""
         versions = [partition.version for partition in topic.partitions]
         kept = self._topics.get(topic.name)
-        if kept is None or not kept.answers(topic, versions, view):
+        if kept is None or not kept.is_valid_for(topic, versions, view):
             partitions = self._build(topic, view)
             kept = _CachedTopic(topic, versions, view, partitions)
             self._store(kept, state)

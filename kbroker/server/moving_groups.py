@@ -66,5 +66,5 @@ def _after_load(services: Services, call: Call, index: int, handle: Callable[[],
         yield sleep(clock, POLL_SECONDS)
     if call.connection is not None and not call.connection.open:
         return NO_RESPONSE
-    answer = handle()
-    return (yield from answer) if is_work(answer) else answer
+    result = handle()
+    return (yield from result) if is_work(result) else result

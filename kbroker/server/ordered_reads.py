@@ -35,5 +35,5 @@ def after_earlier(responses: ResponseQueue, clock: Clock, handle: Callable[[], A
     # As in Kafka, the request's measured time excludes the wait for earlier requests.
     if slot.meter is not None:
         slot.measure(slot.meter, slot.meter.now())
-    answer = handle()
-    return (yield from answer) if is_work(answer) else answer
+    result = handle()
+    return (yield from result) if is_work(result) else result

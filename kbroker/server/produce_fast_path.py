@@ -44,8 +44,8 @@ _BATCH: Final = Struct(">ii").unpack_from
 _FLEXIBLE_BATCH: Final = Struct(">iBBB").unpack_from
 
 # A partition's response: partition, no error, base offset, append time, log start offset.
-_ANSWER: Final = "i2xqqq"
-_ANSWER_BYTES: Final = 30
+_PARTITION_RESPONSE: Final = "i2xqqq"
+_PARTITION_RESPONSE_BYTES: Final = 30
 # The response header: size and correlation id.
 _RESPONSE_HEADER: Final = Struct(">ii").pack
 _FLEXIBLE_RESPONSE_HEADER: Final = Struct(">iix").pack
@@ -60,9 +60,9 @@ class FastPath(Encoder):
     """The parser of Produce requests and encoder of their responses, for one API version."""
 
     __slots__ = (
-        "_answer_end",
-        "_pack_answer",
+        "_pack_partition",
         "_pack_single",
+        "_partition_end",
         "_response_end",
         "_version",
         "_with_ids",
@@ -78,15 +78,19 @@ class FastPath(Encoder):
         # The number of requests parsed without the general decoder.
         self.served = 0
         # The end of a partition's response: empty record errors, error message and tagged fields, if the version has them.
-        self._answer_end = (
+        self._partition_end = (
             b"\1\0\0"
             if self.flexible
             else b"\0\0\0\0\xff\xff"
             if version >= FIRST_WITH_RECORD_ERRORS
             else b""
         )
-        layout = f">{_ANSWER}{len(self._answer_end)}s" if version >= FIRST_WITH_LOG_START else ">i2xqq"
-        self._pack_answer: Callable[..., bytes] = Struct(layout).pack
+        layout = (
+            f">{_PARTITION_RESPONSE}{len(self._partition_end)}s"
+            if version >= FIRST_WITH_LOG_START
+            else ">i2xqq"
+        )
+        self._pack_partition: Callable[..., bytes] = Struct(layout).pack
         # The end of a response is a throttle time of 0. Flexible versions have empty tagged fields before and after it.
         self._response_end = bytes(6 if self.flexible else 4)
         # Functions that pack a complete single-batch response, by the length of the topic's `heading`.
@@ -216,7 +220,11 @@ class FastPath(Encoder):
 
     def encode(self, topics: list[Topic], batches: list[Batch], correlation_id: int) -> bytes:
         """Encode a response that has no error and no throttle time, and return its frame."""
-        pack, end, with_start = self._pack_answer, self._answer_end, self._version >= FIRST_WITH_LOG_START
+        pack, end, with_start = (
+            self._pack_partition,
+            self._partition_end,
+            self._version >= FIRST_WITH_LOG_START,
+        )
         if len(batches) == 1 and with_start:
             return self._encode_single(topics[0].heading, batches[0], correlation_id)
         parts = [b""]
@@ -241,13 +249,19 @@ class FastPath(Encoder):
         return b"".join(parts)
 
     def _encode_single(self, heading: bytes, batch: Batch, correlation_id: int) -> bytes:
-        end, appended = self._answer_end, batch.appended
+        end, appended = self._partition_end, batch.appended
         pack = self._pack_single.get(len(heading))
         if pack is None:
             header = ">iix" if self.flexible else ">ii"
-            layout = f"{header}{len(heading)}s{_ANSWER}{len(end)}s{len(self._response_end)}x"
+            layout = f"{header}{len(heading)}s{_PARTITION_RESPONSE}{len(end)}s{len(self._response_end)}x"
             pack = self._pack_single[len(heading)] = Struct(layout).pack
-        size = (5 if self.flexible else 4) + len(heading) + _ANSWER_BYTES + len(end) + len(self._response_end)
+        size = (
+            (5 if self.flexible else 4)
+            + len(heading)
+            + _PARTITION_RESPONSE_BYTES
+            + len(end)
+            + len(self._response_end)
+        )
         return pack(
             size,
             correlation_id,

@@ -69,10 +69,10 @@ class FollowedPartition:
             share = self.share = shares.follow(self.key)
         if not self._admitted and not self._asking:
             self._asking = True
-            share.when_written(partial(self._answered, share))
+            share.when_written(partial(self._on_written, share))
         return share if self._admitted else None
 
-    def _answered(self, share: SharePartition, error: ErrorCode) -> None:
+    def _on_written(self, share: SharePartition, error: ErrorCode) -> None:
         if share is self.share:
             self._admitted, self._asking = not error, False
             self.partition_moved()
@@ -143,7 +143,7 @@ class ShareSession:
     def end_wait(self) -> None:
         """Make the waiting ShareFetch, if any, respond immediately without records."""
         if self.on_ready is not None:
-            self.on_ready.answer_now()
+            self.on_ready.respond_now()
 
     def end(self) -> None:
         """Remove all partitions."""

@@ -37,7 +37,7 @@ class StateRequest(msgspec.Struct, array_like=True):
     spans: list[Span] = []
 
 
-class StateAnswer(msgspec.Struct, array_like=True):
+class StateResponse(msgspec.Struct, array_like=True):
     """The response to a `StateRequest`. After READ, OPEN and CREATE, `state` is the stored state, if there is one."""
 
     error: ErrorCode
@@ -54,7 +54,7 @@ class AppendRequest(msgspec.Struct, array_like=True):
     batch: bytes
 
 
-class AppendAnswer(msgspec.Struct, array_like=True):
+class AppendResponse(msgspec.Struct, array_like=True):
     """The response to an `AppendRequest`. The error is NONE if the batch is committed."""
 
     error: ErrorCode
@@ -65,16 +65,16 @@ class AppendAnswer(msgspec.Struct, array_like=True):
 CreateTopic = Callable[[str, dict[str, str], Done], None]
 
 # Sends requests to a share coordinator, each paired with its partition number in `__share_group_state`.
-ASK_STATES = Method(4, list[tuple[int, StateRequest]], list[StateAnswer])
+ASK_STATES = Method(4, list[tuple[int, StateRequest]], list[StateResponse])
 # Asks a group coordinator whether the group was ever assigned a partition. If so, the response has no error and contains
 # the initial state for the share partition.
-ASK_ASSIGNED = Method(5, ShareKey, StateAnswer)
+ASK_ASSIGNED = Method(5, ShareKey, StateResponse)
 # Asks a leader for the high watermarks of partitions, given as (topic id, partition). An unknown value is -1.
 ASK_ENDS = Method(6, list[tuple[bytes, int]], list[int])
 # Appends dead letters at the leader of a dead-letter topic's partition.
-APPEND_LETTERS = Method(10, AppendRequest, AppendAnswer)
+APPEND_LETTERS = Method(10, AppendRequest, AppendResponse)
 # Reminds a partition leader that these share partitions have unwritten dead letters. The leader opens the share partitions,
 # which resumes the writing.
-RESUME_LETTERS = Method(11, list[ShareKey], StateAnswer)
+RESUME_LETTERS = Method(11, list[ShareKey], StateResponse)
 # Tells a leader that an admin has reset or deleted the stored states of these share partitions.
-CHECK_STATES = Method(12, list[ShareKey], StateAnswer)
+CHECK_STATES = Method(12, list[ShareKey], StateResponse)

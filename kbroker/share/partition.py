@@ -27,7 +27,7 @@ from kbroker.replication.time_search import TimeSearches
 from kbroker.seams import Clock, Random
 from kbroker.share import reading
 from kbroker.share.backoff import Backoff
-from kbroker.share.methods import Action, StateAnswer, StateRequest
+from kbroker.share.methods import Action, StateRequest, StateResponse
 from kbroker.share.recent_counts import RecentCounts
 from kbroker.share.state_client import StateClient
 from kbroker.share.stored import NO_START, ShareKey, Span, StoredState, merged
@@ -60,7 +60,7 @@ class PartitionContext(NamedTuple):
     catch_up: CatchUp
     searches: TimeSearches
     expired_locks: RecentCounts
-    ask_assigned: Callable[[ShareKey, Callable[[StateAnswer], None]], None]
+    ask_assigned: Callable[[ShareKey, Callable[[StateResponse], None]], None]
     forget: Callable[[ShareKey], None]
     new_copier: Callable[[Source], Copier]
 
@@ -148,17 +148,17 @@ class SharePartition:
             request = StateRequest(action, self.key, self._leader_epoch, start=start)
             self._context.states.ask(request, self._opened)
 
-    def _opened(self, answer: StateAnswer) -> None:
-        if answer.state is None or not answer.state.has_archiving:
+    def _opened(self, response: StateResponse) -> None:
+        if response.state is None or not response.state.has_archiving:
             self._end_if_unused()
         if self.ended:
             return
-        if answer.state is not None:
-            self._is_reopened = answer.is_reopened
-            self._choose_start(answer.state)
-        elif answer.error is ErrorCode.GROUP_ID_NOT_FOUND:
+        if response.state is not None:
+            self._is_reopened = response.is_reopened
+            self._choose_start(response.state)
+        elif response.error is ErrorCode.GROUP_ID_NOT_FOUND:
             self._context.ask_assigned(self.key, self._create_if_assigned)
-        elif answer.error is ErrorCode.FENCED_LEADER_EPOCH:
+        elif response.error is ErrorCode.FENCED_LEADER_EPOCH:
             self._if_still_leader(self._leader_epoch, lambda: self._ask(Action.OPEN))
         else:
             self._later(lambda: self._ask(Action.OPEN))
@@ -181,14 +181,14 @@ class SharePartition:
     def _still_leads(self) -> bool:
         return self.partition.has_led_since(self._first_epoch)
 
-    def _create_if_assigned(self, answer: StateAnswer) -> None:
-        """Create the stored state only if the group coordinator's `answer` says that the partition was assigned.
+    def _create_if_assigned(self, response: StateResponse) -> None:
+        """Create the stored state only if the group coordinator's `response` says that the partition was assigned.
 
         Deleting a group finds only the states of its assigned partitions, so any other state would be left behind.
         """
-        if not answer.error:
-            self._ask(Action.CREATE, NO_START if answer.state is None else answer.state.start)
-        elif answer.error is ErrorCode.GROUP_ID_NOT_FOUND:
+        if not response.error:
+            self._ask(Action.CREATE, NO_START if response.state is None else response.state.start)
+        elif response.error is ErrorCode.GROUP_ID_NOT_FOUND:
             self.end(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         else:
             self._later(lambda: self._ask(Action.OPEN))
@@ -620,8 +620,8 @@ class SharePartition:
         logger.exception("share partition stopped", error, partition=str(self.partition.tp))
         self.end(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-    def _written(self, answer: StateAnswer) -> None:
-        window, error = self._window, answer.error
+    def _written(self, response: StateResponse) -> None:
+        window, error = self._window, response.error
         if window is None:
             return
         if error is ErrorCode.FENCED_LEADER_EPOCH:
@@ -642,14 +642,14 @@ class SharePartition:
         epoch = self.partition.leader_epoch
         self._context.states.ask(StateRequest(Action.OPEN, self.key, epoch), partial(self._reopened, epoch))
 
-    def _reopened(self, epoch: int, answer: StateAnswer) -> None:
+    def _reopened(self, epoch: int, response: StateResponse) -> None:
         if self.ended:
             return
-        stored = answer.state
-        if answer.error is ErrorCode.FENCED_LEADER_EPOCH:
+        stored = response.state
+        if response.error is ErrorCode.FENCED_LEADER_EPOCH:
             self._if_still_leader(epoch, self._reopen)
-        elif answer.error and answer.error is not ErrorCode.GROUP_ID_NOT_FOUND:
-            self._written(answer)
+        elif response.error and response.error is not ErrorCode.GROUP_ID_NOT_FOUND:
+            self._written(response)
         # Compare the creation time too, because a state that was deleted and created again can have the same state
         # epoch.
         elif stored is None or (stored.state_epoch, stored.created_ms) != (

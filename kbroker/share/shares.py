@@ -26,7 +26,7 @@ from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
 from kbroker.seams import Clock, Random, Threads
 from kbroker.share import methods
-from kbroker.share.methods import AppendAnswer, AppendRequest, CreateTopic, StateAnswer, StateRequest
+from kbroker.share.methods import AppendRequest, AppendResponse, CreateTopic, StateRequest, StateResponse
 from kbroker.share.stored import ShareKey, StoredState
 from kbroker.turn import Turn
 
@@ -251,11 +251,11 @@ class Shares:
             for leader, some in self._by_leader(keys).items():
                 self._calls.call(leader, methods.CHECK_STATES, some, lambda _: None)
 
-    def _check_states(self, keys: list[ShareKey], answer: Callable[[StateAnswer], None]) -> None:
+    def _check_states(self, keys: list[ShareKey], respond: Callable[[StateResponse], None]) -> None:
         for key in keys:
             if (share := self.if_open(key)) is not None and share.retries is not None:
                 share.check_stored()
-        answer(StateAnswer(ErrorCode.NONE))
+        respond(StateResponse(ErrorCode.NONE))
 
     # -- Dead letters
 
@@ -322,16 +322,16 @@ class Shares:
                 if self._groups.config_of(key.group_id).dead_letter_topic:
                     yield key
 
-    def _append_letters(self, request: AppendRequest, answer: Callable[[AppendAnswer], None]) -> None:
-        self._copiers.topics.append(request, answer)
+    def _append_letters(self, request: AppendRequest, respond: Callable[[AppendResponse], None]) -> None:
+        self._copiers.topics.append(request, respond)
 
-    def _resume_letters(self, keys: list[ShareKey], answer: Callable[[StateAnswer], None]) -> None:
+    def _resume_letters(self, keys: list[ShareKey], respond: Callable[[StateResponse], None]) -> None:
         for key in keys:
             if self.if_open(key) is None and self._groups.config_of(key.group_id).dead_letter_topic:
                 # If another broker leads the partition now, the coordinator's next reminder goes to that broker.
                 with suppress(KafkaError):
                     self._open(key)
-        answer(StateAnswer(ErrorCode.NONE))
+        respond(StateResponse(ErrorCode.NONE))
 
     # -- The states that this broker stores as share coordinator
 
@@ -370,50 +370,50 @@ class Shares:
         return StateShard(partition, context)
 
     def _handle_states(
-        self, requests: list[tuple[int, StateRequest]], answer: Callable[[list[StateAnswer]], None]
+        self, requests: list[tuple[int, StateRequest]], respond: Callable[[list[StateResponse]], None]
     ) -> None:
-        answers: dict[int, StateAnswer] = {}
+        responses: dict[int, StateResponse] = {}
 
-        def answered(number: int, one: StateAnswer) -> None:
-            answers[number] = one
-            if len(answers) == len(requests):
-                answer([answers[each] for each in range(len(requests))])
+        def on_response(number: int, one: StateResponse) -> None:
+            responses[number] = one
+            if len(responses) == len(requests):
+                respond([responses[each] for each in range(len(requests))])
 
         for number, (index, request) in enumerate(requests):
             try:
                 shard = self.shards.at(index)
             except KafkaError as error:
-                answered(number, StateAnswer(error.code))
+                on_response(number, StateResponse(error.code))
             else:
-                shard.handle(request, partial(answered, number))
+                shard.handle(request, partial(on_response, number))
 
     # -- Calls about assigned partitions and high watermarks
 
-    def _ask_assigned(self, key: ShareKey, done: Callable[[StateAnswer], None]) -> None:
+    def _ask_assigned(self, key: ShareKey, done: Callable[[StateResponse], None]) -> None:
         if GROUPS_TOPIC not in self._cluster.shard_counts:
-            return done(StateAnswer(ErrorCode.GROUP_ID_NOT_FOUND))
+            return done(StateResponse(ErrorCode.GROUP_ID_NOT_FOUND))
         coordinator = coordinator_of(self._cluster, GROUPS_TOPIC, key.group_id)
-        unknown = StateAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        unknown = StateResponse(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if coordinator == NO_BROKER:
             return done(unknown)
         self._calls.call(coordinator, methods.ASK_ASSIGNED, key, lambda told: done(told or unknown))
 
-    def _tell_assigned(self, key: ShareKey, answer: Callable[[StateAnswer], None]) -> None:
+    def _tell_assigned(self, key: ShareKey, respond: Callable[[StateResponse], None]) -> None:
         try:
             self.check_not_changing(key.group_id)
             start = self._groups.first_start(*key)
         except KafkaError as error:
-            return answer(StateAnswer(error.code))
+            return respond(StateResponse(error.code))
         if start is None:
-            return answer(StateAnswer(ErrorCode.GROUP_ID_NOT_FOUND))
-        answer(StateAnswer(ErrorCode.NONE, StoredState(0, -1, start, [])))
+            return respond(StateResponse(ErrorCode.GROUP_ID_NOT_FOUND))
+        respond(StateResponse(ErrorCode.NONE, StoredState(0, -1, start, [])))
 
     def ask_ends(self, keys: list[ShareKey], done: Callable[[dict[ShareKey, int]], None]) -> None:
         """Call `done` with the high watermarks of these share partitions, omitting those that no leader reports."""
         by_leader = self._by_leader(keys)
         ends: dict[ShareKey, int] = {}
 
-        def answered(leader: BrokerId, told: list[int] | None) -> None:
+        def on_response(leader: BrokerId, told: list[int] | None) -> None:
             asked = by_leader.pop(leader)
             ends.update({key: end for key, end in zip(asked, told or (), strict=False) if end >= 0})
             if not by_leader:
@@ -423,7 +423,7 @@ class Shares:
             return done(ends)
         for leader, asked in list(by_leader.items()):
             partitions = [(key.topic_id, key.partition) for key in asked]
-            self._calls.call(leader, methods.ASK_ENDS, partitions, partial(answered, leader))
+            self._calls.call(leader, methods.ASK_ENDS, partitions, partial(on_response, leader))
 
     def _by_leader(self, keys: list[ShareKey]) -> dict[BrokerId, list[ShareKey]]:
         by_leader: dict[BrokerId, list[ShareKey]] = {}
@@ -433,8 +433,8 @@ class Shares:
                 by_leader.setdefault(view.leader, []).append(key)
         return by_leader
 
-    def _tell_ends(self, partitions: list[tuple[bytes, int]], answer: Callable[[list[int]], None]) -> None:
-        answer([self._end_of(topic_id, index) for topic_id, index in partitions])
+    def _tell_ends(self, partitions: list[tuple[bytes, int]], respond: Callable[[list[int]], None]) -> None:
+        respond([self._end_of(topic_id, index) for topic_id, index in partitions])
 
     def _end_of(self, topic_id: bytes, index: int) -> int:
         try:

@@ -19,7 +19,7 @@ from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER, BrokerId, uuid_text
 from kbroker.observe import logs
 from kbroker.seams import Clock
-from kbroker.share.methods import ASK_STATES, StateAnswer, StateRequest
+from kbroker.share.methods import ASK_STATES, StateRequest, StateResponse
 from kbroker.share.stored import ShareKey
 from kbroker.turn import Turn
 
@@ -52,7 +52,7 @@ _EXPECTED = (
     ErrorCode.FENCED_STATE_EPOCH,
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
 )
-_UNAVAILABLE = StateAnswer(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+_UNAVAILABLE = StateResponse(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 def spread_of(key: ShareKey) -> int:
@@ -65,7 +65,7 @@ class _Asked:
 
     __slots__ = ("backoff", "deadline", "done", "request")
 
-    def __init__(self, request: StateRequest, done: Callable[[StateAnswer], None], deadline: float) -> None:
+    def __init__(self, request: StateRequest, done: Callable[[StateResponse], None], deadline: float) -> None:
         self.request = request
         self.done = done
         self.deadline = deadline
@@ -85,7 +85,7 @@ class StateClient:
         self._stopped = False
         self._warned_at = -inf
 
-    def ask(self, request: StateRequest, done: Callable[[StateAnswer], None]) -> None:
+    def ask(self, request: StateRequest, done: Callable[[StateResponse], None]) -> None:
         """Send a request, and call `done` once with the response, but never before this method returns.
 
         COORDINATOR_NOT_AVAILABLE means that the outcome is unknown.
@@ -115,10 +115,10 @@ class StateClient:
             by_broker.setdefault(broker, []).append((shard, asked))
         for broker, sent in by_broker.items():
             if broker == NO_BROKER:
-                self._answered(sent, None)
+                self._on_response(sent, None)
             else:
                 requests = [(shard, asked.request) for shard, asked in sent]
-                self._calls.call(broker, ASK_STATES, requests, partial(self._answered, sent))
+                self._calls.call(broker, ASK_STATES, requests, partial(self._on_response, sent))
 
     def failed(self, error: BaseException) -> None:
         """Log an error of `write_out`."""
@@ -131,20 +131,20 @@ class StateClient:
         shard = spread_of(key) % count
         return self._cluster.topics[SHARE_STATE_TOPIC].partitions[shard].leader, shard
 
-    def _answered(self, sent: list[tuple[int, _Asked]], answers: list[StateAnswer] | None) -> None:
-        for (shard, asked), answer in zip(sent, answers or [_UNAVAILABLE] * len(sent), strict=True):
-            if answer.error in _PASSING:
+    def _on_response(self, sent: list[tuple[int, _Asked]], responses: list[StateResponse] | None) -> None:
+        for (shard, asked), response in zip(sent, responses or [_UNAVAILABLE] * len(sent), strict=True):
+            if response.error in _PASSING:
                 when = self._clock.monotonic() + asked.backoff
                 if when < asked.deadline and not self._stopped:
                     asked.backoff = min(2 * asked.backoff, BACKOFF_SECONDS_MAX)
                     self._clock.call_at(when, partial(self._enqueue, asked))
                     continue
-            if answer.error not in _EXPECTED:
-                self._warn(shard, asked.request.key, answer.error)
-            if answer.error in _PASSING:
-                answer = _UNAVAILABLE
+            if response.error not in _EXPECTED:
+                self._warn(shard, asked.request.key, response.error)
+            if response.error in _PASSING:
+                response = _UNAVAILABLE
             try:
-                asked.done(answer)
+                asked.done(response)
             # An error boundary: one failing callback must not keep the remaining callbacks from being called.
             except Exception as error:
                 logger.exception("the caller of a share coordinator failed", error)

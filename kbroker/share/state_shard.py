@@ -23,7 +23,7 @@ from kbroker.replication import record_deletion
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads, Timer
 from kbroker.share import records
-from kbroker.share.methods import Action, StateAnswer, StateRequest
+from kbroker.share.methods import Action, StateRequest, StateResponse
 from kbroker.share.stored import ShareKey, StoredState
 from kbroker.turn import Turn
 
@@ -37,7 +37,7 @@ PRUNE_RECORDS = 10_000
 PRUNE_STATES_PER_STEP = 200
 PRUNE_PAUSE_SECONDS = 0.02
 
-Answer = Callable[[StateAnswer], None]
+Respond = Callable[[StateResponse], None]
 
 
 class ShardContext(NamedTuple):
@@ -100,8 +100,8 @@ class StateShard:
 
     # -- Handling requests
 
-    def handle(self, request: StateRequest, answer: Answer) -> None:
-        """Execute a request about a stored state, and call `answer` with the response.
+    def handle(self, request: StateRequest, respond: Respond) -> None:
+        """Execute a request about a stored state, and call `respond` with the response.
 
         Every action except READ succeeds only once its record is committed, so a replaced coordinator cannot report
         success.
@@ -109,25 +109,25 @@ class StateShard:
         key, action = request.key, request.action
         stored = self.states.get(key)
         if action is Action.READ:
-            return answer(StateAnswer(ErrorCode.NONE, stored))
+            return respond(StateResponse(ErrorCode.NONE, stored))
         if error := self._refusal(request, stored):
-            return answer(StateAnswer(error))
+            return respond(StateResponse(error))
         if action is Action.OPEN and self._written_in.get(key) == request.leader_epoch:
-            answer = partial(_reopened, answer)
+            respond = partial(_reopened, respond)
         if action is Action.DELETE:
             self._written_in.pop(key, None)
-            return self._append(key, records.tombstone(key), None, answer)
+            return self._append(key, records.tombstone(key), None, respond)
         if action is Action.RESET:
-            return self._save(key, self._new_state(stored, request.start), answer)
+            return self._save(key, self._new_state(stored, request.start), respond)
         if action is not Action.WRITE:
             state = stored or self._new_state(None, request.start)
-            return self._save(key, state._replace(leader_epoch=request.leader_epoch), answer)
+            return self._save(key, state._replace(leader_epoch=request.leader_epoch), respond)
         assert stored is not None
         self._written_in[key] = request.leader_epoch
         state = stored.updated(request.start, request.spans)
         if key in self._unsaved:
-            return self._save(key, state, answer)
-        self._append(key, records.update_record(key, state, request.spans), state, answer, whole=False)
+            return self._save(key, state, respond)
+        self._append(key, records.update_record(key, state, request.spans), state, respond, whole=False)
 
     def _refusal(self, request: StateRequest, stored: StoredState | None) -> ErrorCode:
         action = request.action
@@ -161,12 +161,18 @@ class StateShard:
         epoch = 0 if former is None else former.state_epoch + 1
         return StoredState(epoch, -1, start, [], created_ms=self._clock.wall_ms())
 
-    def _save(self, key: ShareKey, state: StoredState, answer: Answer) -> None:
+    def _save(self, key: ShareKey, state: StoredState, respond: Respond) -> None:
         state = state._replace(snapshot_epoch=(state.snapshot_epoch + 1) & 0x7FFFFFFF)
-        self._append(key, records.snapshot_record(key, state, self._clock.wall_ms()), state, answer)
+        self._append(key, records.snapshot_record(key, state, self._clock.wall_ms()), state, respond)
 
     def _append(
-        self, key: ShareKey, record: Record, state: StoredState | None, answer: Answer, *, whole: bool = True
+        self,
+        key: ShareKey,
+        record: Record,
+        state: StoredState | None,
+        respond: Respond,
+        *,
+        whole: bool = True,
     ) -> None:
         """Write a share partition's next log record, which results in `state`.
 
@@ -193,7 +199,7 @@ class StateShard:
             # be committed.
             if error and error is not ErrorCode.REQUEST_TIMED_OUT:
                 changing.discard(key)
-            answer(StateAnswer(client_error_of(error), state if whole and not error else None))
+            respond(StateResponse(client_error_of(error), state if whole and not error else None))
 
         # Pruning waits until every state has a new snapshot, so those snapshots skip the size limit. Otherwise one
         # oversized state could block pruning.
@@ -283,8 +289,8 @@ class StateShard:
         self.reset()
 
 
-def _reopened(answer: Answer, told: StateAnswer) -> None:
-    answer(StateAnswer(told.error, told.state, is_reopened=True))
+def _reopened(respond: Respond, told: StateResponse) -> None:
+    respond(StateResponse(told.error, told.state, is_reopened=True))
 
 
 def _ignore(*_: object) -> None:

@@ -443,9 +443,9 @@ class PartitionLog(WrittenLog):
             error = second
         self.end = end
         self.derived.drop_unwritten(end)
-        answer = self.write_failed(error)
-        self.observer.appends_rolled_back(end, answer)
-        return answer
+        failure = self.write_failed(error)
+        self.observer.appends_rolled_back(end, failure)
+        return failure
 
     def _refuse(self) -> None:
         if self.broken is not None:

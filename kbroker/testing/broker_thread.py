@@ -203,8 +203,8 @@ class BrokerThread:
         ]
         topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1, configs=configs)
         request = CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS)
-        answer = self._ask(handle_create_topics, request, 7)
-        raise_if_refused(answer.topics[0])
+        response = self._ask(handle_create_topics, request, 7)
+        raise_if_refused(response.topics[0])
 
     def delete_topics(self, names: list[str] | None) -> None:
         """Delete the named topics. If `names` is None, delete all topics, including the internal ones."""
@@ -214,8 +214,8 @@ class BrokerThread:
             return
         topics = [DeleteTopicState(name=name) for name in names]
         request = DeleteTopicsRequest(topics=topics, timeout_ms=TIMEOUT_MS)
-        answer = self._ask(handle_delete_topics, request, 6)
-        for result in answer.responses:
+        response = self._ask(handle_delete_topics, request, 6)
+        for result in response.responses:
             raise_if_refused(result)
 
     def _ask(self, handler: Callable[..., Any], request: object, version: int) -> Any:

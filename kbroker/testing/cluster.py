@@ -360,7 +360,7 @@ class Cluster(Contents):
             leaders.elect_first_replica(ask, topic, partition)
             if self.leader_of(topic, partition) != to:
                 raise NotYet(
-                    f"broker {to} does not lead {topic}-{partition} after {external.ANSWER_SECONDS_MAX:.0f} s"
+                    f"broker {to} does not lead {topic}-{partition} after {external.RESPONSE_SECONDS_MAX:.0f} s"
                 )
 
         until(look)
@@ -529,7 +529,7 @@ class Cluster(Contents):
         def look() -> None:
             if any(seen_by(broker) != seen_by(controller) for broker in self._awake()):
                 raise NotYet(
-                    f"not all brokers know the configs of {group} after {external.ANSWER_SECONDS_MAX:.0f} s"
+                    f"not all brokers know the configs of {group} after {external.RESPONSE_SECONDS_MAX:.0f} s"
                 )
 
         until(look)
@@ -578,7 +578,7 @@ class Cluster(Contents):
     def _wait_for(self, topics: list[str], what: str, holds: Callable[[MetadataResponse], bool]) -> None:
         def look() -> None:
             if not all(map(holds, self._views(topics))):
-                raise NotYet(f"not all brokers {what} after {external.ANSWER_SECONDS_MAX:.0f} s")
+                raise NotYet(f"not all brokers {what} after {external.RESPONSE_SECONDS_MAX:.0f} s")
 
         until(look)
 
@@ -588,7 +588,7 @@ class Cluster(Contents):
             for broker in self._awake():
                 if names == {broker.id}:
                     return broker.id
-            raise NotYet(f"no running broker is the {role} after {external.ANSWER_SECONDS_MAX:.0f} s")
+            raise NotYet(f"no running broker is the {role} after {external.RESPONSE_SECONDS_MAX:.0f} s")
 
         return until(look)
 

@@ -65,7 +65,7 @@ if TYPE_CHECKING:
     from kbroker.testing.registry import SchemaRegistry
 
 # The timeout of each request, and of each wait for the cluster's metadata to change.
-ANSWER_SECONDS_MAX = 30.0
+RESPONSE_SECONDS_MAX = 30.0
 # The pause between two polls of the cluster.
 LOOK_SECONDS = 0.02
 FETCH_BYTES = 1 << 20
@@ -278,7 +278,7 @@ class ExternalBroker(Contents):
                 leaders,
                 request,
                 PRODUCE,
-                lambda answer: answer.responses[0].partition_responses[0],
+                lambda response: response.responses[0].partition_responses[0],
             )
 
         return index, seeding.append(send, topic, index, records)
@@ -395,7 +395,7 @@ class ExternalBroker(Contents):
     def _delete(self, names: list[str]) -> None:
         if not names:
             return
-        request = DeleteTopicsRequest(topic_names=names, timeout_ms=int(ANSWER_SECONDS_MAX * 1000))
+        request = DeleteTopicsRequest(topic_names=names, timeout_ms=int(RESPONSE_SECONDS_MAX * 1000))
         for result in self._ask_controller(request, DELETE_TOPICS).responses:
             raise_if_refused(result)
         self._created.keep_topics(lambda name: name not in names)
@@ -410,16 +410,16 @@ class ExternalBroker(Contents):
         self, topic: str, index: int, leaders: Leaders, offset: int, end: int, level: int, size: int
     ) -> Iterator[Any]:
         """Yield the records that a consumer gets from `offset` up to `end`, fetching `size` bytes at a time."""
-        deadline = time.monotonic() + ANSWER_SECONDS_MAX
+        deadline = time.monotonic() + RESPONSE_SECONDS_MAX
         while offset < end:
             part = self._fetch(topic, index, leaders, offset, level, size)
             batches, aborted = part.split()
             # Progress restarts the timeout. So does throttling, because the broker then delays the next request.
             if batches or part.outcome is Outcome.THROTTLED:
-                deadline = time.monotonic() + ANSWER_SECONDS_MAX
+                deadline = time.monotonic() + RESPONSE_SECONDS_MAX
             elif time.monotonic() >= deadline:
                 raise TimeoutError(
-                    f"offset {offset} of {topic}-{index} has not arrived within {ANSWER_SECONDS_MAX:g} s: "
+                    f"offset {offset} of {topic}-{index} has not arrived within {RESPONSE_SECONDS_MAX:g} s: "
                     "if the topic is tiered, check its bucket"
                 )
             for batch in batches:
@@ -433,7 +433,7 @@ class ExternalBroker(Contents):
         tp = topic, index
         request = fetch_request({tp: FetchPosition(offset)}, size, wait_ms=FETCH_WAIT_MS, isolation=level)
         part: FetchResult = self._ask_leader(
-            topic, index, leaders, request, FETCH, lambda answer: results_of(request, answer)[tp]
+            topic, index, leaders, request, FETCH, lambda response: results_of(request, response)[tp]
         )
         return part
 
@@ -443,7 +443,7 @@ class ExternalBroker(Contents):
         )
         request = ListOffsetsRequest(replica_id=-1, isolation_level=level, topics=[asked])
         part = self._ask_leader(
-            topic, index, leaders, request, LIST_OFFSETS, lambda answer: answer.topics[0].partitions[0]
+            topic, index, leaders, request, LIST_OFFSETS, lambda response: response.topics[0].partitions[0]
         )
         return int(part.offset)
 
@@ -452,9 +452,9 @@ class ExternalBroker(Contents):
     def _metadata(self, names: list[str] | None, version: int = METADATA) -> MetadataResponse:
         asked = None if names is None else [MetadataRequestTopic(name=name) for name in names]
         request = MetadataRequest(topics=asked, allow_auto_topic_creation=False)
-        answer = self._any_wire().ask(request, version)
-        assert isinstance(answer, MetadataResponse)
-        return answer
+        response = self._any_wire().ask(request, version)
+        assert isinstance(response, MetadataResponse)
+        return response
 
     def _metadata_with_ids(self, names: list[str]) -> MetadataResponse:
         """Return the topics' metadata with their ids, which are all zero before Kafka 2.8."""
@@ -470,22 +470,22 @@ class ExternalBroker(Contents):
         topic = self._metadata([name]).topics[0]
         led = sum(part.leader_id >= 0 and not part.error_code for part in topic.partitions)
         if not led or led != (partitions if partitions >= 0 else len(topic.partitions)):
-            raise NotYet(f"topic {name} has no leaders after {ANSWER_SECONDS_MAX:.0f} s")
+            raise NotYet(f"topic {name} has no leaders after {RESPONSE_SECONDS_MAX:.0f} s")
 
     def _see_gone(self, names: list[str]) -> None:
         """Raise NotYet if any of these topics still exists."""
         if set(names) & set(self.topics()):
-            raise NotYet(f"{', '.join(names)} not deleted after {ANSWER_SECONDS_MAX:.0f} s")
+            raise NotYet(f"{', '.join(names)} not deleted after {RESPONSE_SECONDS_MAX:.0f} s")
 
     def _leaders(self, name: str, only: int | None) -> Leaders:
         return self._leaders_in(self._metadata([name]), name, only)
 
-    def _leaders_in(self, answer: MetadataResponse, name: str, only: int | None) -> Leaders:
-        topic = answer.topics[0]
+    def _leaders_in(self, response: MetadataResponse, name: str, only: int | None) -> Leaders:
+        topic = response.topics[0]
         if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise KeyError(f"there is no topic {name!r}")
         raise_if_refused(topic)
-        brokers = {broker.node_id: (broker.host, broker.port) for broker in answer.brokers}
+        brokers = {broker.node_id: (broker.host, broker.port) for broker in response.brokers}
         wanted = [part for part in topic.partitions if only in (None, part.partition_index)]
         for part in wanted:
             if part.leader_id not in brokers:
@@ -520,9 +520,11 @@ class ExternalBroker(Contents):
         return until(ask)
 
     def _ask_controller(self, request: Message, version: int) -> Any:
-        answer = self._metadata([])
+        response = self._metadata([])
         at = [
-            (broker.host, broker.port) for broker in answer.brokers if broker.node_id == answer.controller_id
+            (broker.host, broker.port)
+            for broker in response.brokers
+            if broker.node_id == response.controller_id
         ]
         return (self._wire(at[0]) if at else self._any_wire()).ask(request, version)
 
@@ -557,7 +559,7 @@ class Wire:
         self._at = at
         self._number = 0
         try:
-            self._sock = socket.create_connection(at, timeout=ANSWER_SECONDS_MAX)
+            self._sock = socket.create_connection(at, timeout=RESPONSE_SECONDS_MAX)
         except OSError as error:
             raise ConnectionError(f"no Kafka answers at {host_port(*at)}: {error}") from error
         self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -579,9 +581,9 @@ class Wire:
         except BaseException:
             self.close()  # the next request would otherwise read this request's response
             raise
-        number, answer = decode_response(RESPONSES[request.API_KEY], version, memoryview(taken))
+        number, response = decode_response(RESPONSES[request.API_KEY], version, memoryview(taken))
         assert number == self._number, f"answer {number} to request {self._number}"
-        return answer
+        return response
 
     def _take(self, size: int) -> bytearray:
         taken = bytearray(size)
@@ -629,15 +631,15 @@ def creation_of(
     topic = CreatableTopic(
         name=name, num_partitions=partitions, replication_factor=replication_factor, configs=configs
     )
-    return CreateTopicsRequest(topics=[topic], timeout_ms=int(ANSWER_SECONDS_MAX * 1000))
+    return CreateTopicsRequest(topics=[topic], timeout_ms=int(RESPONSE_SECONDS_MAX * 1000))
 
 
 def until(look: Callable[[], T]) -> T:
     """Call `look` until it succeeds, and return its result.
 
-    Retries on NotYet and on retriable Kafka errors, and raises the last error after `ANSWER_SECONDS_MAX`.
+    Retries on NotYet and on retriable Kafka errors, and raises the last error after `RESPONSE_SECONDS_MAX`.
     """
-    deadline = time.monotonic() + ANSWER_SECONDS_MAX
+    deadline = time.monotonic() + RESPONSE_SECONDS_MAX
     while True:
         try:
             return look()

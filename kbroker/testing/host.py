@@ -166,9 +166,9 @@ class Host:
                 self.end()
             for _, _, passed in ancillary:
                 connection = _socket.socket(fileno=int.from_bytes(passed[:4], sys.byteorder))
-                threading.Thread(target=self._answer, args=(connection, who == OWNER), daemon=True).start()
+                threading.Thread(target=self._respond, args=(connection, who == OWNER), daemon=True).start()
 
-    def _answer(self, connection: _socket.socket, owned: bool) -> None:
+    def _respond(self, connection: _socket.socket, owned: bool) -> None:
         """Serve one connection's requests in order.
 
         If `owned`, the connection is from the test process and not from a forked child, and responses include the log
@@ -181,10 +181,10 @@ class Host:
                 try:
                     for value, blob in self._handle(what, name, arguments, given):
                         send(connection, [PART, value, []], blob)
-                    answer: list[Any] = [DONE, None]
+                    response: list[Any] = [DONE, None]
                 except BaseException as error:  # noqa: BLE001 - error boundary: the caller raises it again
-                    answer = [FAILED, pack_error(error)]
-                send(connection, [*answer, self._lines.take() if owned else []])
+                    response = [FAILED, pack_error(error)]
+                send(connection, [*response, self._lines.take() if owned else []])
         except OSError:
             pass  # the client has closed the connection
         finally:

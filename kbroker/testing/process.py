@@ -38,7 +38,7 @@ from kbroker.testing.messages import (
 )
 
 # The socket timeout. It is longer than the broker process's own timeout, so that the more specific error arrives first.
-ANSWER_SECONDS_MAX = CALL_SECONDS_MAX + 5
+RESPONSE_SECONDS_MAX = CALL_SECONDS_MAX + 5
 # The `args` of a socket timeout, which distinguish it from a TimeoutError that a signal handler raises.
 TIMED_OUT = ("timed out",)
 # At exit, the test process waits this long for the broker process to exit.
@@ -132,7 +132,7 @@ class BrokerProcess:
             if self.ended:  # another thread may also have set this flag
                 raise self._gone() from None
             if error.args == TIMED_OUT:
-                raise TimeoutError(f"the broker did not answer within {ANSWER_SECONDS_MAX:.0f} s") from None
+                raise TimeoutError(f"the broker did not answer within {RESPONSE_SECONDS_MAX:.0f} s") from None
             raise
         idle.append(connection)
         _log(lines)
@@ -166,7 +166,7 @@ class BrokerProcess:
     def _connect(self) -> _socket.socket:
         ours, theirs = _socket.socketpair()
         theirs.settimeout(None)  # regardless of the test's `socket.setdefaulttimeout`
-        ours.settimeout(ANSWER_SECONDS_MAX)
+        ours.settimeout(RESPONSE_SECONDS_MAX)
         try:
             who = OWNER if posix.getpid() == self.owner else OTHER
             passed = theirs.fileno().to_bytes(4, sys.byteorder)

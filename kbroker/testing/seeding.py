@@ -51,13 +51,13 @@ def _append_batch(send: Send, topic: str, partition: int, records: list[Record])
     data = PartitionProduceData(index=partition, records=memoryview(bytearray(build_batch(records))))
     topics = [TopicProduceData(name=topic, partition_data=[data])]
     try:
-        answer = send(ProduceRequest(acks=ACKS_ALL, timeout_ms=TIMEOUT_MS, topic_data=topics))
+        response = send(ProduceRequest(acks=ACKS_ALL, timeout_ms=TIMEOUT_MS, topic_data=topics))
     except KafkaError as error:
         if error.code not in TOO_LARGE or len(records) == 1:
             raise
         halves = records[: len(records) // 2], records[len(records) // 2 :]
         return [place for half in halves for place in _append_batch(send, topic, partition, half)]
-    stamp = answer.log_append_time_ms
+    stamp = response.log_append_time_ms
     return [
-        (answer.base_offset + at, each.timestamp if stamp < 0 else stamp) for at, each in enumerate(records)
+        (response.base_offset + at, each.timestamp if stamp < 0 else stamp) for at, each in enumerate(records)
     ]

@@ -34,7 +34,7 @@ from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.transactions.hosted import HostedId
-    from kbroker.transactions.machine import Answer, NewId, Request
+    from kbroker.transactions.machine import NewId, Request, TransactionResponse
     from kbroker.transactions.shard import TransactionShard
 
 logger = logs.get_logger("transactions")
@@ -144,7 +144,9 @@ class TransactionCoordinator:
             if shard.state_log.is_serving:
                 yield from list(shard.ids.values())
 
-    def handle(self, transactional_id: str, request: Request, to: Callable[[Answer], None]) -> None:
+    def handle(
+        self, transactional_id: str, request: Request, to: Callable[[TransactionResponse], None]
+    ) -> None:
         """Pass a request to its transactional id.
 
         `to` gets the response once, immediately or after the state is committed.
@@ -152,9 +154,9 @@ class TransactionCoordinator:
         try:
             shard = self.serving(transactional_id)
         except KafkaError as error:
-            from kbroker.transactions.machine import Answer
+            from kbroker.transactions.machine import TransactionResponse
 
-            return to(Answer(error.code))
+            return to(TransactionResponse(error.code))
         shard.handle(transactional_id, request, to)
 
     def serving(self, transactional_id: str) -> TransactionShard:
@@ -168,41 +170,41 @@ class TransactionCoordinator:
 
     # -- Handlers for calls from other brokers
 
-    def _give_consent(self, asked: AskConsent, answer: Callable[[Consent], None]) -> None:
+    def _give_consent(self, asked: AskConsent, respond: Callable[[Consent], None]) -> None:
         try:
             shard = self.serving(asked.transactional_id)
         except KafkaError as error:
-            return answer(Consent(error.code))
+            return respond(Consent(error.code))
         for tp, topic_id, leader_epoch in asked.partitions:
             topic = self._state.topics.get(tp.topic)
             # Reject a topic that this coordinator does not know yet, because the coordinator would later treat the topic
             # as deleted and send no marker.
             if topic is None or topic.id.bytes != topic_id or tp.partition >= len(topic.partitions):
-                return answer(Consent(ErrorCode.COORDINATOR_NOT_AVAILABLE))
+                return respond(Consent(ErrorCode.COORDINATOR_NOT_AVAILABLE))
             # Reject a caller with an outdated leader epoch, because it may be missing markers that the new leader has
             # received.
             if topic.partitions[tp.partition].leader_epoch > leader_epoch:
-                return answer(Consent(ErrorCode.NOT_LEADER_OR_FOLLOWER))
+                return respond(Consent(ErrorCode.NOT_LEADER_OR_FOLLOWER))
         from kbroker.transactions.machine import Add
 
         partitions = frozenset([tp for tp, _, _ in asked.partitions])
         shard.handle(
             asked.transactional_id,
             Add(asked.producer_id, asked.producer_epoch, partitions, asked.add, verify_only=not asked.add),
-            lambda decided: answer(Consent(decided.error, shard.epoch, sorted(decided.missing))),
+            lambda decided: respond(Consent(decided.error, shard.epoch, sorted(decided.missing))),
         )
 
-    def _write_markers(self, asked: WriteMarkers, answer: Callable[[list[ErrorCode]], None]) -> None:
-        self.marker_writer.write_all(asked.marker, asked.partitions, answer)
+    def _write_markers(self, asked: WriteMarkers, respond: Callable[[list[ErrorCode]], None]) -> None:
+        self.marker_writer.write_all(asked.marker, asked.partitions, respond)
 
-    def _tell_fates(self, asked: AskFates, answer: Callable[[Fates], None]) -> None:
+    def _tell_fates(self, asked: AskFates, respond: Callable[[Fates], None]) -> None:
         try:
             shard = self.shards.at(asked.shard)
         except KafkaError as error:
-            return answer(Fates(error.code))
+            return respond(Fates(error.code))
         if shard.epoch < asked.leader_epoch:
-            return answer(Fates(ErrorCode.NOT_COORDINATOR))
-        answer(Fates(ErrorCode.NONE, shard.fates(asked.transactions)))
+            return respond(Fates(ErrorCode.NOT_COORDINATOR))
+        respond(Fates(ErrorCode.NONE, shard.fates(asked.transactions)))
 
     # -- Expiration of transactional ids
 

@@ -26,12 +26,12 @@ from kbroker.transactions.machine import (
     PREPARED,
     WAIT,
     Add,
-    Answer,
     Decision,
     NewId,
     Request,
     Status,
     Transaction,
+    TransactionResponse,
 )
 from kbroker.transactions.marker_sender import Delivery, MarkerSender
 from kbroker.transactions.records import state_key, state_value
@@ -63,14 +63,14 @@ class Host(NamedTuple):
     outcomes: Counter[str]
     forget: Callable[[str], None]
     # Sends a response after checking that no other coordinator has taken over the shard.
-    confirm: Callable[[Callable[[Answer], None], Answer], None]
+    confirm: Callable[[Callable[[TransactionResponse], None], TransactionResponse], None]
     # Producer ids below `first_producer_id` belong to transactional ids that were restored from a backup.
     first_producer_id: int = 0
 
 
 class _Waiting(NamedTuple):
     request: Request
-    to: Callable[[Answer], None]
+    to: Callable[[TransactionResponse], None]
     deadline: float
 
 
@@ -130,7 +130,7 @@ class HostedId:
             return frozenset(self._delivery.remaining)
         return machine.NO_PARTITIONS if self.state is None else self.state.partitions
 
-    def handle(self, request: Request, to: Callable[[Answer], None]) -> None:
+    def handle(self, request: Request, to: Callable[[TransactionResponse], None]) -> None:
         """Process a request after all earlier requests. `to` gets the response once, possibly immediately."""
         if self._waiting is None:
             self._waiting = deque()
@@ -156,7 +156,7 @@ class HostedId:
             self._host.markers.cancel(self._delivery)
         waiting, self._waiting = self._waiting, None
         for each in waiting or ():
-            _reply(each.to, Answer(ErrorCode.NOT_COORDINATOR))
+            _reply(each.to, TransactionResponse(ErrorCode.NOT_COORDINATOR))
 
     def advance(self) -> None:
         """Process the requests, timeouts and markers that are ready now, and set an alarm for the next deadline."""
@@ -203,18 +203,18 @@ class HostedId:
         """Process the oldest waiting request. Return False if it must keep waiting."""
         first = waiting[0]
         try:
-            state, answer = self._decide(first.request)
+            state, response = self._decide(first.request)
         except KafkaError as error:
-            state, answer = None, Answer(error.code)
-        if state is None and answer is None and now < first.deadline:
+            state, response = None, TransactionResponse(error.code)
+        if state is None and response is None and now < first.deadline:
             return False
         waiting.popleft()
         if state is not None:
-            self._write(state, first, answer)
-        elif answer is None or answer.error.retriable or _is_consent(first.request, answer):
-            _reply(first.to, answer or Answer(ErrorCode.CONCURRENT_TRANSACTIONS))
+            self._write(state, first, response)
+        elif response is None or response.error.retriable or _is_consent(first.request, response):
+            _reply(first.to, response or TransactionResponse(ErrorCode.CONCURRENT_TRANSACTIONS))
         else:
-            self._host.confirm(partial(_reply, first.to), answer)
+            self._host.confirm(partial(_reply, first.to), response)
         return True
 
     def _decide(self, request: Request) -> Decision:
@@ -241,10 +241,12 @@ class HostedId:
 
     # -- Writing states to the log
 
-    def _write(self, state: Transaction | None, waiting: _Waiting | None, answer: Answer | None) -> None:
-        """Write a state to the log, and send `answer` to the `waiting` request once the state is committed.
+    def _write(
+        self, state: Transaction | None, waiting: _Waiting | None, response: TransactionResponse | None
+    ) -> None:
+        """Write a state to the log, and send `response` to the `waiting` request once the state is committed.
 
-        If `answer` is None, the request is queued again instead. A `state` of None deletes the transactional id.
+        If `response` is None, the request is queued again instead. A `state` of None deletes the transactional id.
         """
         self._writes += 1
         self._proposed, self._save_at = state, inf
@@ -257,7 +259,7 @@ class HostedId:
             self.state = state
             if not self._writes:
                 self._proposed = None
-            if waiting is not None and answer is None:
+            if waiting is not None and response is None:
                 self._waiting = deque([waiting, *(self._waiting or ())])
                 waiting = None
             self.advance()
@@ -267,7 +269,10 @@ class HostedId:
             asked, waiting = waiting, None
             if asked is not None:
                 _reply(
-                    asked.to, answer if answer is not None and not error else Answer(client_error_of(error))
+                    asked.to,
+                    response
+                    if response is not None and not error
+                    else TransactionResponse(client_error_of(error)),
                 )
             # A write that timed out still counts as pending, because it may be committed later.
             if error and error != ErrorCode.REQUEST_TIMED_OUT:
@@ -361,19 +366,19 @@ class HostedId:
         self.advance()
 
 
-def _is_consent(request: Request, answer: Answer) -> bool:
+def _is_consent(request: Request, response: TransactionResponse) -> bool:
     """Return whether the response confirms to a partition leader that its partitions are in the transaction.
 
     Such a response needs no check that this coordinator is current, because the leader itself detects a stale coordinator
     by its epoch.
     """
     is_leaders = isinstance(request, Add) and (request.verify_only or request.raises_epoch)
-    return is_leaders and not answer.error and not answer.missing
+    return is_leaders and not response.error and not response.missing
 
 
-def _reply(to: Callable[[Answer], None], answer: Answer) -> None:
+def _reply(to: Callable[[TransactionResponse], None], response: TransactionResponse) -> None:
     try:
-        to(answer)
+        to(response)
     # An error boundary: a failing callback must not stop the transaction or other requests.
     except Exception as error:
         logger.exception("an answer of the transaction coordinator was not taken", error)

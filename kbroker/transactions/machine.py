@@ -105,7 +105,7 @@ class End(NamedTuple):
 Request = Init | Add | End
 
 
-class Answer(NamedTuple):
+class TransactionResponse(NamedTuple):
     """The response to a request, with the producer id and epoch that the producer must use next."""
 
     error: ErrorCode
@@ -116,17 +116,17 @@ class Answer(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """The outcome of a request. If `answer` is None, the request waits and is decided again after the transaction ends."""
+    """The outcome of a request. If `response` is None, the request is decided again after the transaction ends."""
 
     state: Transaction | None  # the state to write, or None to write nothing
-    answer: Answer | None
+    response: TransactionResponse | None
 
 
 WAIT = Decision(None, None)
-_FENCED = Decision(None, Answer(ErrorCode.PRODUCER_FENCED))
-_UNKNOWN_PRODUCER = Decision(None, Answer(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
-_WRONG_STATE = Decision(None, Answer(ErrorCode.INVALID_TXN_STATE))
-_OK = Answer(ErrorCode.NONE)
+_FENCED = Decision(None, TransactionResponse(ErrorCode.PRODUCER_FENCED))
+_UNKNOWN_PRODUCER = Decision(None, TransactionResponse(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+_WRONG_STATE = Decision(None, TransactionResponse(ErrorCode.INVALID_TXN_STATE))
+_OK = TransactionResponse(ErrorCode.NONE)
 
 
 def decide(state: Transaction | None, request: Request, now_ms: int, new_id: NewId) -> Decision:
@@ -204,10 +204,10 @@ def _go_on_with(state: Transaction) -> Decision:
     return Decision(state, _current(state))
 
 
-def _current(state: Transaction) -> Answer:
+def _current(state: Transaction) -> TransactionResponse:
     if state.next_producer_id >= 0:
-        return Answer(ErrorCode.NONE, state.next_producer_id, 0)
-    return Answer(ErrorCode.NONE, state.producer_id, state.epoch)
+        return TransactionResponse(ErrorCode.NONE, state.next_producer_id, 0)
+    return TransactionResponse(ErrorCode.NONE, state.producer_id, state.epoch)
 
 
 def _refusal(state: Transaction, producer_id: int, epoch: int) -> Decision | None:
@@ -228,7 +228,7 @@ def _add(state: Transaction, request: Add, now_ms: int) -> Decision:
     if not missing:
         return Decision(None, _OK)
     if request.verify_only:
-        return Decision(None, Answer(ErrorCode.NONE, missing=missing))
+        return Decision(None, TransactionResponse(ErrorCode.NONE, missing=missing))
     ongoing = state._replace(
         status=Status.ONGOING,
         partitions=state.partitions | missing,

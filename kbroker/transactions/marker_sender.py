@@ -86,10 +86,10 @@ class MarkerSender:
                 by_leader.setdefault(view.leader, []).append((tp, view.leader_epoch))
         for leader, partitions in by_leader.items():
             request = WriteMarkers(delivery.marker, partitions)
-            self._calls.call(leader, WRITE_MARKERS, request, partial(self._answered, delivery, partitions))
+            self._calls.call(leader, WRITE_MARKERS, request, partial(self._on_response, delivery, partitions))
         self._end_if_done(delivery)
 
-    def _answered(
+    def _on_response(
         self, delivery: Delivery, partitions: list[tuple[TopicPartition, int]], errors: list[ErrorCode] | None
     ) -> None:
         if delivery not in self._deliveries:

@@ -76,15 +76,15 @@ class Permits:
                 granted[partition] = error.code
         if not guards:
             return done(granted)
-        answered = partial(self._answered, applicant, guards, granted, asks_left - 1, done)
+        on_response = partial(self._on_response, applicant, guards, granted, asks_left - 1, done)
         coordinator = coordinator_of(self._state, TRANSACTIONS_TOPIC, applicant.transactional_id)
         if coordinator == NO_BROKER or not asks_left:
-            return answered(None)
+            return on_response(None)
         named = [(each.tp, each.topic_id.bytes, each.leader_epoch) for each in guards]
         request = AskConsent(*applicant[:3], named, applicant.adds)
-        self._calls.call(coordinator, ASK_CONSENT, request, answered)
+        self._calls.call(coordinator, ASK_CONSENT, request, on_response)
 
-    def _answered(
+    def _on_response(
         self,
         applicant: Applicant,
         guards: dict[Partition, Guard],

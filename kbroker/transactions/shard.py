@@ -16,7 +16,7 @@ from kbroker.model import TopicPartition
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
 from kbroker.transactions.hosted import Host, HostedId
-from kbroker.transactions.machine import OPEN, Answer, Init, NewId, Request, Status, Transaction
+from kbroker.transactions.machine import OPEN, Init, NewId, Request, Status, Transaction, TransactionResponse
 from kbroker.transactions.marker_sender import MarkerSender
 from kbroker.transactions.methods import Fate
 from kbroker.transactions.records import read_state
@@ -85,16 +85,18 @@ class TransactionShard:
         self.reset()
         del self._host  # break the reference cycle with this shard
 
-    def handle(self, transactional_id: str, request: Request, to: Callable[[Answer], None]) -> None:
+    def handle(
+        self, transactional_id: str, request: Request, to: Callable[[TransactionResponse], None]
+    ) -> None:
         """Pass a request to its transactional id. Only InitProducerId creates an id that does not exist."""
         hosted = self.ids.get(transactional_id)
         if hosted is None:
             if not isinstance(request, Init):
-                return self._confirm(to, Answer(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
+                return self._confirm(to, TransactionResponse(ErrorCode.INVALID_PRODUCER_ID_MAPPING))
             hosted = self.ids[transactional_id] = HostedId(transactional_id, None, self._host)
         hosted.handle(request, to)
 
-    def _confirm(self, to: Callable[[Answer], None], answer: Answer) -> None:
+    def _confirm(self, to: Callable[[TransactionResponse], None], response: TransactionResponse) -> None:
         """Send a response that required no write, after checking that no other coordinator has taken over.
 
         A replaced coordinator may still consider itself the leader for a moment. Based on its stale state, it could fence
@@ -103,12 +105,12 @@ class TransactionShard:
 
         def caught_up(succeeded: bool) -> None:
             is_current = succeeded and self.state_log.is_serving
-            to(answer if is_current else Answer(ErrorCode.NOT_COORDINATOR))
+            to(response if is_current else TransactionResponse(ErrorCode.NOT_COORDINATOR))
 
         if self.state_log.partition.is_replicated:
             self._catch_up(caught_up)
         else:
-            to(answer)
+            to(response)
 
     def _forget(self, transactional_id: str) -> None:
         self.ids.pop(transactional_id, None)

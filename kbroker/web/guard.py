@@ -55,16 +55,16 @@ class Guard:
         self,
         app: ASGIApp,
         *,
-        answers_to: Callable[[str], bool],
+        accepts_host: Callable[[str], bool],
         refusal: Callable[[Offence], ASGIApp],
         headers: Mapping[bytes, bytes] = PAGE_HEADERS,
         origin: str | None = None,
     ) -> None:
-        """Wrap `app`. `answers_to` returns whether a host name is allowed, and `refusal` builds the error response.
+        """Wrap `app`. `accepts_host` returns whether a host name is allowed, and `refusal` builds the error response.
 
         `origin` is the server's public origin, if that differs from the listener's address.
         """
-        self._app, self._answers_to, self._refusal, self._origin = app, answers_to, refusal, origin
+        self._app, self._accepts_host, self._refusal, self._origin = app, accepts_host, refusal, origin
         self._headers = list(headers.items())
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -90,7 +90,7 @@ class Guard:
             name = ""
         # Reject an unknown host name, because it may indicate DNS rebinding. The port is not checked, because tunnels and
         # containers remap it.
-        if not self._answers_to(name):
+        if not self._accepts_host(name):
             return Offence.HOST
         if b"origin" in headers:
             own = [self._origin, f"https://{host}", f"http://{host}" if is_loopback(name) else None]

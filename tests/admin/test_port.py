@@ -75,7 +75,7 @@ def test_a_web_page_or_a_proxy_on_the_same_machine_cannot_drain(port, ask, heade
 
 
 @pytest.mark.parametrize(
-    "request_line, status, answer",
+    "request_line, status, response",
     [
         (
             b"GET / HTTP/1.0",
@@ -97,8 +97,8 @@ def test_a_web_page_or_a_proxy_on_the_same_machine_cannot_drain(port, ask, heade
         (b"HEAD /metrics?a=b HTTP/1.0", 200, ""),
     ],
 )
-def test_a_request_for_something_else_is_told_what_there_is(port, ask, request_line, status, answer):
-    assert (status, answer) == exchange(port, request_line + b"\r\n\r\n")
+def test_a_request_for_something_else_is_told_what_there_is(port, ask, request_line, status, response):
+    assert (status, response) == exchange(port, request_line + b"\r\n\r\n")
     assert (200, "ready\n") == ask("/readyz")
 
 

@@ -15,9 +15,9 @@ from kbroker.storage.files.disk import RealDisk
 def test_the_queue_takes_a_second_for_its_rate_even_after_idle_time(writes, size):
     queue = DiskQueue()
 
-    answers = [queue.done_at(100.0, size) for _ in range(writes)]
+    done_at = [queue.done_at(100.0, size) for _ in range(writes)]
 
-    assert pytest.approx(101 + ROUND_TRIP_S) == answers[-1]
+    assert pytest.approx(101 + ROUND_TRIP_S) == done_at[-1]
 
 
 @pytest.mark.slow

@@ -72,11 +72,11 @@ def test_a_produce_answer_has_the_length_and_the_error_that_the_load_expects(err
         index=3, error_code=error, base_offset=1 << 40, log_append_time_ms=-1, log_start_offset=0
     )
     topic = TopicProduceResponse(name="some-topic", partition_responses=[partition])
-    answer = encode_response(ProduceResponse(responses=[topic]), 9, 1)
+    response = encode_response(ProduceResponse(responses=[topic]), 9, 1)
 
-    assert isinstance(answer, bytes)
-    assert len(answer) == frames.produce_answer_size("some-topic")
-    assert error == frames.produce_error("some-topic", answer)
+    assert isinstance(response, bytes)
+    assert len(response) == frames.produce_response_size("some-topic")
+    assert error == frames.produce_error("some-topic", response)
 
 
 @pytest.mark.parametrize("size", [0, 1, 126, 127, 128, 1 << 20])
@@ -85,8 +85,8 @@ def test_the_size_of_the_records_in_a_fetch_answer_is_found(size):
         partition_index=0, error_code=0, high_watermark=5, last_stable_offset=5, records=bytes(size)
     )
     topic = FetchableTopicResponse(topic="some-topic", partitions=[partition])
-    answer = encode_response(FetchResponse(responses=[topic]), 12, 1)
+    response = encode_response(FetchResponse(responses=[topic]), 12, 1)
 
-    whole = answer if isinstance(answer, bytes) else b"".join(bytes(part) for part in answer)
+    whole = response if isinstance(response, bytes) else b"".join(bytes(part) for part in response)
 
     assert frames.Fetched(0, 5, size) == frames.fetched("some-topic", whole)

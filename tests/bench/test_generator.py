@@ -10,19 +10,19 @@ import threading
 import pytest
 
 from bench import generator
-from bench.client import Address, read_answer
+from bench.client import Address, read_response
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the bench makes its load with epoll")
 
 REQUEST = b"\x00\x00\x00\x06abcdef"
-ANSWER = b"\x00\x00\x00\x0aanswer-123"
+RESPONSE = b"\x00\x00\x00\x0aanswer-123"
 
 
-class Answering:
+class FixedResponder:
     """Accepts, and answers every frame with the same bytes, one connection per thread. `torn`: in two pieces."""
 
     def __init__(self, *, torn: bool = False) -> None:
-        self.pieces = [ANSWER[:3], ANSWER[3:]] if torn else [ANSWER]
+        self.pieces = [RESPONSE[:3], RESPONSE[3:]] if torn else [RESPONSE]
         self.requests = 0
         self._lock = threading.Lock()
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -51,7 +51,7 @@ class Answering:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with sock, contextlib.suppress(OSError):
             while True:
-                read_answer(sock)
+                read_response(sock)
                 with self._lock:
                     self.requests += 1
                 for piece in self.pieces:
@@ -60,14 +60,14 @@ class Answering:
 
 @pytest.fixture(params=[False, True], ids=["whole", "torn"])
 def broker(request):
-    answering = Answering(torn=request.param)
-    yield answering
-    answering.close()
+    responder = FixedResponder(torn=request.param)
+    yield responder
+    responder.close()
 
 
 def test_a_pipelined_load_answers_as_many_as_it_says_and_stops_at_its_number(broker):
     run = generator.pipelined(
-        broker.address, [REQUEST] * 3, answer_size=len(ANSWER), depth=5, seconds=600, requests_max=200
+        broker.address, [REQUEST] * 3, response_size=len(RESPONSE), depth=5, seconds=600, requests_max=200
     )
 
     assert 200 <= run.requests < 200 + 3 * 5
@@ -77,7 +77,7 @@ def test_a_pipelined_load_answers_as_many_as_it_says_and_stops_at_its_number(bro
 @pytest.mark.parametrize("connections", [1, 4])
 def test_round_trips_are_counted_one_by_one(broker, connections):
     run = generator.round_trips(
-        broker.address, [REQUEST] * connections, answer_size=len(ANSWER), seconds=0.05
+        broker.address, [REQUEST] * connections, response_size=len(RESPONSE), seconds=0.05
     )
 
     assert run.requests == broker.requests >= connections
@@ -86,7 +86,7 @@ def test_round_trips_are_counted_one_by_one(broker, connections):
 def test_fetches_count_the_bytes_that_came(broker):
     run = generator.fetches(broker.address, [[REQUEST], [REQUEST, REQUEST]], seconds=0.05)
 
-    assert (run.requests, run.requests * len(ANSWER)) == (broker.requests, run.bytes)
+    assert (run.requests, run.requests * len(RESPONSE)) == (broker.requests, run.bytes)
 
 
 def test_a_broker_that_hangs_up_ends_the_load():
@@ -101,6 +101,6 @@ def test_a_broker_that_hangs_up_ends_the_load():
         thread.start()
         with pytest.raises(OSError):
             generator.pipelined(
-                address, [REQUEST], answer_size=len(ANSWER), depth=5, seconds=600, requests_max=10
+                address, [REQUEST], response_size=len(RESPONSE), depth=5, seconds=600, requests_max=10
             )
         thread.join(60)

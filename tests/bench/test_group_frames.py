@@ -41,11 +41,11 @@ def test_a_commit_is_of_so_many_partitions():
 
 def test_a_commits_answer_is_the_one_that_the_load_expects():
     partitions = [OffsetCommitResponsePartition(partition_index=index) for index in range(10)]
-    answer = OffsetCommitResponse(
+    response = OffsetCommitResponse(
         topics=[OffsetCommitResponseTopic(name="some-topic", partitions=partitions)]
     )
 
-    assert encode_response(answer, 8, 1) == gf.offset_commit_answer("some-topic", 10)
+    assert encode_response(response, 8, 1) == gf.offset_commit_response("some-topic", 10)
 
 
 def test_the_error_of_a_response_is_read():

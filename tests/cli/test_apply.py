@@ -391,7 +391,7 @@ schemas: [{subject: shop.new, schema: '"int"', compatibility: full}]
 
 
 @pytest.mark.parametrize(
-    "how", [How.REJECTED, How.CUT_OFF, pytest.param(How.UNANSWERED, marks=pytest.mark.long)]
+    "how", [How.REJECTED, How.CUT_OFF, pytest.param(How.NO_RESPONSE, marks=pytest.mark.long)]
 )
 def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_next_run(
     applied, broker, shop, monkeypatch, how
@@ -402,7 +402,7 @@ def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_ne
     deletions = [each for each in plan if each.startswith("delete")]
     assert (21, 8) == (len(plan), len(deletions))
 
-    for failure in each_failure(how, only_changes=how is How.UNANSWERED):
+    for failure in each_failure(how, only_changes=how is How.NO_RESPONSE):
         with failure:
             done = applied(AFTER, *ALL_FLAGS, code=None)
 

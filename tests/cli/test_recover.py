@@ -143,7 +143,7 @@ def test_a_copy_is_refused_while_its_cluster_has_a_controller(tmp_path):
 
 
 def test_a_voter_that_hangs_is_not_taken_for_gone(killed_cluster, survivor, monkeypatch):
-    monkeypatch.setattr(controller_search, "ANSWER_SECONDS", 0.2)
+    monkeypatch.setattr(controller_search, "RESPONSE_SECONDS", 0.2)
     with socket.create_server(("127.0.0.1", killed_cluster[0].port())):
         result = recover(survivor, "--yes")
 

@@ -265,7 +265,7 @@ def test_a_session_is_renewed_before_the_requests_that_are_due(broker, cli, user
 
     user("create", "di", password=b"secret")
 
-    assert [1, 1, 1] == [len(answer.brokers) for answer in asyncio.run(ask_after(lambda: None))]
+    assert [1, 1, 1] == [len(response.brokers) for response in asyncio.run(ask_after(lambda: None))]
     assert isinstance(asyncio.run(ask_after(lambda: cli("user", "delete", "di", *ADMIN)))[0], LoginRefused)
 
 

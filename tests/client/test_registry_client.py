@@ -31,7 +31,7 @@ LIMIT_S = 60
 INT = {"schema": '"int"'}
 
 
-def answer(body, status=200, headers=""):
+def http_response(body, status=200, headers=""):
     data = json.dumps(body).encode()
     return b"HTTP/1.1 %d X\r\n%sContent-Length: %d\r\n\r\n%s" % (status, headers.encode(), len(data), data)
 
@@ -154,7 +154,7 @@ def test_a_schema_has_a_name(text, name):
 
 
 async def test_the_next_address_is_asked_when_one_is_down_and_a_closed_connection_is_opened_again(serve):
-    down, up = await serve(None), await serve(lambda head: answer(["b", "a"]))
+    down, up = await serve(None), await serve(lambda head: http_response(["b", "a"]))
     down.close()
 
     with closing(Registry(settings_of(f"{down.url},{up.url}/base"))) as registry:
@@ -172,14 +172,14 @@ async def test_the_next_address_is_asked_when_one_is_down_and_a_closed_connectio
     [
         (None, "closed the connection. Check its port, and whether it needs https://"),
         (b"\x15\x03\x03\x00\x02\x02\x50", "did not send an HTTP response"),
-        (answer("<html>", 404), r"does not respond like a schema registry \(HTTP status 404\)"),
-        (answer("", 302, "Location: /elsewhere\r\n"), "HTTP status 302"),
+        (http_response("<html>", 404), r"does not respond like a schema registry \(HTTP status 404\)"),
+        (http_response("", 302, "Location: /elsewhere\r\n"), "HTTP status 302"),
         (
-            answer({"error_code": 50001, "message": "No leader."}, 500),
+            http_response({"error_code": 50001, "message": "No leader."}, 500),
             r"has failed: No leader \(error 50001\)",
         ),
-        (answer("", 401), r"needs a login. Set USER:PASSWORD in \$KBROKER_SCHEMA_REGISTRY_LOGIN"),
-        pytest.param(answer(["x" * (2 << 20)]), "sent a response larger than 1 MiB", id="large"),
+        (http_response("", 401), r"needs a login. Set USER:PASSWORD in \$KBROKER_SCHEMA_REGISTRY_LOGIN"),
+        pytest.param(http_response(["x" * (2 << 20)]), "sent a response larger than 1 MiB", id="large"),
     ],
 )
 async def test_a_server_that_is_no_working_registry_is_named_with_the_fix(
@@ -198,7 +198,7 @@ async def test_a_server_that_is_no_working_registry_is_named_with_the_fix(
 async def test_tls_needs_the_registrys_authority_and_carries_the_login(serve):
     authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("127.0.0.1").configure_cert(tls)
-    server = await serve(lambda head: answer([]), tls)
+    server = await serve(lambda head: http_response([]), tls)
     trust = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": authority.cert_pem.bytes().decode()}
 
     with pytest.raises(RegistryDown, match="does not chain to a trusted CA"):
@@ -215,7 +215,7 @@ async def test_tls_needs_the_registrys_authority_and_carries_the_login(serve):
 async def test_no_login_goes_to_a_registry_with_the_certificate_of_another_host(serve, prefix):
     authority, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     authority.issue_cert("other.test").configure_cert(tls)
-    server = await serve(lambda head: answer([]), tls)
+    server = await serve(lambda head: http_response([]), tls)
     trust = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": authority.cert_pem.bytes().decode()}
     own = {prefix + name: value for name, value in trust.items()} if prefix else {}
     brokers_unchecked = trust | {"ssl.endpoint.identification.algorithm": ""}
@@ -241,7 +241,7 @@ async def test_no_login_goes_to_a_registry_with_the_certificate_of_another_host(
 async def test_the_brokers_password_goes_to_a_registry_only_at_the_users_word(
     serve, user_info, source, is_sent
 ):
-    server = await serve(lambda head: answer("", 401, 'WWW-Authenticate: Basic realm="kbroker"\r\n'))
+    server = await serve(lambda head: http_response("", 401, 'WWW-Authenticate: Basic realm="kbroker"\r\n'))
     settings = settings_of(server.url, user_info, basic_auth_credentials_source=source)
 
     with (
@@ -254,7 +254,7 @@ async def test_the_brokers_password_goes_to_a_registry_only_at_the_users_word(
 
 
 async def test_a_slow_registry_gives_hex_with_the_reason_and_its_answer_serves_the_next_page(serve):
-    server = await serve(lambda head: answer(INT))
+    server = await serve(lambda head: http_response(INT))
     server.gate.clear()
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         first = await value_of(catalog, framed(7), seconds=0.01)
@@ -299,11 +299,11 @@ def waits(monkeypatch):
 
 async def test_the_statuses_408_and_429_are_retried_after_the_time_that_the_registry_asks_for(serve, waits):
     responses = [
-        answer({"error_code": 408}, 408),
-        answer("<html>", 429, "Content-Type: text/html\r\nRetry-After: 3\r\n"),
-        answer({"error_code": 429}, 429, "Retry-After: 86400\r\n"),
-        answer({"error_code": 429}, 429, "Retry-After: Fri, 31 Dec 1999 23:59:59 GMT\r\n"),
-        answer(["a"]),
+        http_response({"error_code": 408}, 408),
+        http_response("<html>", 429, "Content-Type: text/html\r\nRetry-After: 3\r\n"),
+        http_response({"error_code": 429}, 429, "Retry-After: 86400\r\n"),
+        http_response({"error_code": 429}, 429, "Retry-After: Fri, 31 Dec 1999 23:59:59 GMT\r\n"),
+        http_response(["a"]),
     ]
     down, server = await serve(None), await serve(lambda head: responses.pop(0))
     down.close()
@@ -323,7 +323,9 @@ async def test_the_statuses_408_and_429_are_retried_after_the_time_that_the_regi
     ],
 )
 async def test_a_search_fails_on_a_refusal_that_may_pass(serve, waits, code, words):
-    server = await serve(lambda head: answer({"error_code": code, "message": "no"}, int(str(code)[:3])))
+    server = await serve(
+        lambda head: http_response({"error_code": code, "message": "no"}, int(str(code)[:3]))
+    )
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         with pytest.raises(ClientError, match=words):
             await value_of(catalog, framed(1), is_strict=True)
@@ -333,11 +335,15 @@ async def test_a_search_fails_on_a_refusal_that_may_pass(serve, waits, code, wor
 
 async def test_a_search_skips_only_schemas_that_are_missing_or_unusable_however_many_there_are(serve):
     dangling = {"schema": '"a"', "references": [{"name": "a", "subject": "gone", "version": 1}]}
-    found = {"1": answer({"schema": '"Missing"'}), "2": answer(dangling), "200": answer(INT)}
+    found = {
+        "1": http_response({"schema": '"Missing"'}),
+        "2": http_response(dangling),
+        "200": http_response(INT),
+    }
 
     def respond(head):
         path = head.split()[1]
-        missing = answer({"error_code": 40401 if path.startswith("/subjects") else 40403}, 404)
+        missing = http_response({"error_code": 40401 if path.startswith("/subjects") else 40403}, 404)
         return found.get(path.removeprefix("/schemas/ids/"), missing)
 
     server = await serve(respond)
@@ -367,8 +373,10 @@ async def test_an_id_and_its_references_are_looked_up_in_the_context_of_the_topi
         "/schemas/ids/1/versions?subject=orders-value": [{"subject": ":.eu:orders-value", "version": 1}],
         "/subjects/%3A.eu%3Ar/versions/1?deleted=true": {"schema": record_of("quantity")},
     }
-    missing = answer({"error_code": 40403}, 404)
-    server = await serve(lambda head: answer(found[path]) if (path := head.split()[1]) in found else missing)
+    missing = http_response({"error_code": 40403}, 404)
+    server = await serve(
+        lambda head: http_response(found[path]) if (path := head.split()[1]) in found else missing
+    )
     record = Record(0, 0, b"\0\0\0\0\1\6", b"\0\0\0\0\1\2\6", ())
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         orders, other = (RecordDecoder(topic, schemas=catalog.lookup(say)) for topic in ("orders", "other"))
@@ -380,7 +388,7 @@ async def test_an_id_and_its_references_are_looked_up_in_the_context_of_the_topi
 
 
 async def test_binary_data_that_looks_like_frames_causes_a_limited_number_of_requests(serve):
-    server = await serve(lambda head: answer({"error_code": 40403}, 404))
+    server = await serve(lambda head: http_response({"error_code": 40403}, 404))
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         decoder = RecordDecoder(schemas=catalog.lookup(say))
         reasons = [
@@ -393,7 +401,7 @@ async def test_binary_data_that_looks_like_frames_causes_a_limited_number_of_req
 
 async def test_the_schema_that_was_used_longest_ago_leaves_the_catalog(serve, monkeypatch):
     monkeypatch.setattr(catalog_module, "KEPT_CHARACTERS_MAX", 2 * len(INT["schema"]))
-    server = await serve(lambda head: answer(INT))
+    server = await serve(lambda head: http_response(INT))
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         for id in (1, 2, 1, 3):
             await catalog.get(Wanted(id))
@@ -403,7 +411,7 @@ async def test_the_schema_that_was_used_longest_ago_leaves_the_catalog(serve, mo
 
 async def test_references_in_a_circle_are_fetched_once_and_a_broken_schema_is_a_reason(serve):
     circle = {"schema": '"Missing"', "references": [{"name": "a", "subject": "a/b", "version": 1}]}
-    server = await serve(lambda head: answer(circle))
+    server = await serve(lambda head: http_response(circle))
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         assert "the schema 1 cannot be used" in (await value_of(catalog, framed(1))).reason
 
@@ -416,7 +424,7 @@ async def test_references_in_a_circle_are_fetched_once_and_a_broken_schema_is_a_
 async def test_a_pattern_that_takes_for_ever_ends_at_the_limit(serve, monkeypatch, pattern):
     monkeypatch.setattr(codec, "SECONDS", 0.05)
     server = await serve(
-        lambda head: answer({"schemaType": "JSON", "schema": json.dumps({"pattern": pattern})})
+        lambda head: http_response({"schemaType": "JSON", "schema": json.dumps({"pattern": pattern})})
     )
     with closing(Catalog(Registry(settings_of(server.url)))) as catalog:
         encoder = await encoding.Encoder.open(catalog, "value", "1", "orders")
@@ -426,7 +434,9 @@ async def test_a_pattern_that_takes_for_ever_ends_at_the_limit(serve, monkeypatc
 
 
 async def test_a_schema_with_rules_encodes_nothing_since_they_may_be_its_encryption(serve):
-    server = await serve(lambda head: answer(INT | {"ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}}))
+    server = await serve(
+        lambda head: http_response(INT | {"ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}})
+    )
     with (
         closing(Catalog(Registry(settings_of(server.url)))) as catalog,
         pytest.raises(ClientError, match="has rules"),

@@ -41,7 +41,7 @@ def judge(*, is_in_doubt=False, **choice):
     ],
 )
 def test_a_receipt_answers_only_the_letters_of_its_own_job(value, timestamp, force, expected):
-    assert expected == judge(force=force).is_answered(ORIGINAL, letter(value, timestamp))
+    assert expected == judge(force=force).is_resent(ORIGINAL, letter(value, timestamp))
 
 
 @pytest.mark.parametrize(

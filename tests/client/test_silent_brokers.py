@@ -91,11 +91,11 @@ async def test_offsets_come_from_the_new_leader_when_the_known_one_is_silent(add
 
 async def test_a_partition_that_does_not_tell_its_end_is_left_out(address, monkeypatch):
     async def ask(self, request, **options):
-        answer = await real(self, request, **options)
-        for part in answer.topics[0].partitions if isinstance(request, ListOffsetsRequest) else ():
+        response = await real(self, request, **options)
+        for part in response.topics[0].partitions if isinstance(request, ListOffsetsRequest) else ():
             if part.partition_index == 0:
                 part.error_code = ErrorCode.OFFSET_NOT_AVAILABLE
-        return answer
+        return response
 
     real = connection.Connection.ask
     monkeypatch.setattr(connection.Connection, "ask", ask)

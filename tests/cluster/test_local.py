@@ -48,7 +48,7 @@ class Alone:
     def __init__(self, disk=None, *, fsync=True, journal_bytes_max=1 << 20):
         self.disk = disk or new_disk()
         self.threads = ManualThreads()
-        self.answers = []
+        self.results = []
         self.changes = []
         self.failures = []  # of which it told
         self.log = LocalLog(
@@ -64,7 +64,7 @@ class Alone:
         self.log.on_change(self.changes.append)
 
     def propose(self, command):
-        self.log.propose(command, lambda result, error: self.answers.append(error or result))
+        self.log.propose(command, lambda result, error: self.results.append(error or result))
 
     def settle(self):
         while self.threads.step():
@@ -74,7 +74,7 @@ class Alone:
         for command in commands:
             self.propose(command)
             self.settle()
-        return self.answers[-len(commands) :]
+        return self.results[-len(commands) :]
 
 
 def ids(count=10):
@@ -123,11 +123,11 @@ def test_a_single_broker_has_one_term_until_its_log_is_closed():
 def test_nothing_is_applied_or_answered_before_the_fsync():
     alone = Alone()
     alone.propose(ids())
-    assert ([], 0) == (alone.answers, alone.log.state.next_producer_id)
+    assert ([], 0) == (alone.results, alone.log.state.next_producer_id)
 
     alone.settle()
 
-    assert ([0], 10) == (alone.answers, alone.log.state.next_producer_id)
+    assert ([0], 10) == (alone.results, alone.log.state.next_producer_id)
 
 
 def test_commands_that_come_during_an_fsync_share_the_next():
@@ -137,7 +137,7 @@ def test_commands_that_come_during_an_fsync_share_the_next():
         alone.propose(ids())
     alone.settle()
 
-    assert list(range(0, 200, 10)) == alone.answers
+    assert list(range(0, 200, 10)) == alone.results
     assert 4 == alone.disk.operations - before  # two groups: append and sync each
 
 
@@ -165,7 +165,7 @@ def test_listeners_hear_of_a_change_before_the_answer():
 def test_without_fsync_all_is_done_inside_propose():
     alone = Alone(fsync=False)
     alone.propose(ids())
-    assert [0] == alone.answers
+    assert [0] == alone.results
     assert [] == alone.threads.waiting
     assert 10 == Alone(alone.disk).log.state.next_producer_id
 
@@ -175,7 +175,7 @@ def test_an_answer_may_propose_again():
 
     alone.log.propose(ids(), lambda result, error: alone.propose(ids()))
 
-    assert [10] == alone.answers
+    assert [10] == alone.results
 
 
 def test_a_listener_that_raises_does_not_stop_the_other_listeners():
@@ -189,29 +189,29 @@ def test_a_listener_that_raises_does_not_stop_the_other_listeners():
     with pytest.raises(RuntimeError, match="a bug in a listener"):
         alone.propose(topic("t", 5))
 
-    assert (2, 1) == (len(alone.changes), len(alone.answers))
+    assert (2, 1) == (len(alone.changes), len(alone.results))
     assert [0] == alone.do(ids())
 
 
 def test_a_barrier_passes_after_what_was_proposed_before():
     alone = Alone()
     alone.propose(ids())
-    alone.log.barrier(lambda result, error: alone.answers.append("barrier"))
-    assert [] == alone.answers
+    alone.log.barrier(lambda result, error: alone.results.append("barrier"))
+    assert [] == alone.results
 
     alone.settle()
 
-    assert [0, "barrier"] == alone.answers
+    assert [0, "barrier"] == alone.results
 
 
 def test_a_barrier_with_nothing_before_passes_and_writes_nothing():
     alone = Alone()
     before = alone.disk.operations
 
-    alone.log.barrier(lambda result, error: alone.answers.append("barrier"))
+    alone.log.barrier(lambda result, error: alone.results.append("barrier"))
     alone.settle()
 
-    assert (["barrier"], before) == (alone.answers, alone.disk.operations)
+    assert (["barrier"], before) == (alone.results, alone.disk.operations)
 
 
 def test_a_full_disk_refuses_and_the_next_command_goes_on():
@@ -240,8 +240,8 @@ def test_a_failed_fsync_stops_the_log_for_good(numbers):
 
     [later] = alone.do(ids())
 
-    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 3 == [answer.code for answer in alone.answers]
-    assert later is alone.answers[-1]
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 3 == [result.code for result in alone.results]
+    assert later is alone.results[-1]
     assert "failed" in alone.log.status.failed
     assert 0 == alone.log.state.next_producer_id
 
@@ -260,7 +260,7 @@ def test_without_descriptors_commands_are_refused_and_later_ones_go_on(code, wri
     disk.fail = disk.no_descriptors = None
     taken = alone.do(ids(), ids())
 
-    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 2 == [answer.code for answer in refused]
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 2 == [result.code for result in refused]
     assert [0, 10] == taken
     assert 20 == Alone(crashed(disk)).log.state.next_producer_id
 
@@ -275,7 +275,7 @@ def test_closing_finishes_what_is_being_written_and_refuses_what_waits():
     alone.propose(ids())
 
     assert [ErrorCode.BROKER_NOT_AVAILABLE, 0, ErrorCode.BROKER_NOT_AVAILABLE] == [
-        answer.code if isinstance(answer, KafkaError) else answer for answer in alone.answers
+        result.code if isinstance(result, KafkaError) else result for result in alone.results
     ]
 
 
@@ -311,12 +311,12 @@ def test_commands_wait_for_a_compaction_and_are_done_after_it():
         alone.threads.step()
     alone.settle()
 
-    assert list(range(0, 300, 10)) == alone.answers
+    assert list(range(0, 300, 10)) == alone.results
 
 
 def until_compaction(alone):
     before = len(alone.disk.log)
-    while not any(".new" in path for _, path in alone.disk.log[before:]) and len(alone.answers) < 100:
+    while not any(".new" in path for _, path in alone.disk.log[before:]) and len(alone.results) < 100:
         alone.do(ids())
 
 
@@ -328,14 +328,14 @@ def test_a_compaction_that_fails_before_its_rename_is_retried_later(what, of):
     before = len(disk.log)
     disk.fail = lambda did, path: errno.ENOSPC if did == what and f"{of}.new" in path else None
     until_compaction(alone)
-    first = len(alone.answers)
+    first = len(alone.results)
     alone.do(*[ids() for _ in range(20)])
     tries = len([path for did, path in disk.log[before:] if did == what and f"{of}.new" in path])
     disk.fail = None
     alone.do(*[ids() for _ in range(20)])
 
     assert 1 < tries < 20
-    assert list(range(0, 10 * (first + 40), 10)) == alone.answers
+    assert list(range(0, 10 * (first + 40), 10)) == alone.results
     assert alone.log.status.snapshot_index > first
     assert 2 == len(disk.list(FOLDER))
     assert 10 * (first + 40) == Alone(crashed(disk)).log.state.next_producer_id
@@ -353,7 +353,7 @@ def test_a_disk_that_fails_is_told_once_and_nothing_more_is_taken(did):
     [(why, code)] = alone.failures
     assert why.startswith("the cluster log was not written: ")
     assert errno.EIO == code
-    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 3 == [answer.code for answer in alone.answers[1:]]
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 3 == [result.code for result in alone.results[1:]]
     assert [10] == Alone(crashed(alone.disk)).do(ids())
 
 
@@ -385,7 +385,7 @@ def test_a_disk_that_fails_while_the_journal_is_compacted_is_told(of):
     alone.disk.fail = lambda what, path: errno.EIO if what == "append" and f"{of}.new" in path else None
     while not alone.failures:
         alone.do(ids())
-    done = len(alone.answers)
+    done = len(alone.results)
 
     [refused] = alone.do(ids())
     assert ErrorCode.KAFKA_STORAGE_ERROR == refused.code
@@ -404,7 +404,7 @@ def test_a_power_cut_after_a_failed_compaction_loses_nothing(keep):
                 )
                 until_compaction(alone)
                 alone.do(ids(), ids())
-                assert 10 * len(alone.answers) == Alone(crashed(disk, keep)).log.state.next_producer_id
+                assert 10 * len(alone.results) == Alone(crashed(disk, keep)).log.state.next_producer_id
 
 
 @pytest.mark.parametrize("keep", ["none", "torn", "all"])
@@ -414,7 +414,7 @@ def test_a_new_journal_refuses_commands_until_its_folder_can_be_synced(keep):
         alone = Alone(disk, journal_bytes_max=200)
         disk.fail = no_descriptors_from(disk, "rename", "journal.new")
         until_compaction(alone)
-        done = len(alone.answers)
+        done = len(alone.results)
         [refused] = alone.do(ids())
         assert ErrorCode.KAFKA_STORAGE_ERROR == refused.code
         disk.fail = disk.no_descriptors = None
@@ -439,7 +439,7 @@ def test_what_could_not_be_removed_after_a_compaction_is_passed_over(keep):
         disk.fail = lambda what, path: errno.EIO if what == "remove" and ".0" in path else None
         until_compaction(alone)
         alone.do(ids(), ids())
-        assert 10 * len(alone.answers) == Alone(crashed(disk, keep)).log.state.next_producer_id
+        assert 10 * len(alone.results) == Alone(crashed(disk, keep)).log.state.next_producer_id
 
 
 def test_a_failed_sync_of_the_folder_stops_the_log_and_loses_nothing():
@@ -480,7 +480,7 @@ def test_a_new_journal_whose_snapshot_was_lost_never_replaces_the_old_journal():
     while not any(name.startswith("snapshot.0") for name in disk.list(FOLDER)):
         again.do(ids())
 
-    assert 10 * (2 + len(again.answers)) == Alone(crashed(disk, "all")).log.state.next_producer_id
+    assert 10 * (2 + len(again.results)) == Alone(crashed(disk, "all")).log.state.next_producer_id
     assert not disk.exists(begun)
 
 
@@ -600,10 +600,10 @@ def run_until(crash_at, *, seed=0):
     """The scenario, without power from an operation on: disk, number of answers given, of commands proposed."""
     disk = new_disk(seed)
     disk.crash_at = None if crash_at is None else disk.operations + crash_at
-    answers, proposed = [], 0
+    results, proposed = [], 0
     try:
         alone = Alone(disk, journal_bytes_max=JOURNAL_MAX)
-        answers = alone.answers
+        results = alone.results
         for pair in zip(SCENARIO[::2], SCENARIO[1::2], strict=True):
             for command in pair:
                 proposed += 1
@@ -611,12 +611,12 @@ def run_until(crash_at, *, seed=0):
             alone.settle()
     except Crashed:
         assert crash_at is not None
-    return disk, len(answers), proposed
+    return disk, len(results), proposed
 
 
 def count_operations():
-    disk, answered, _ = run_until(None)
-    assert len(SCENARIO) == answered
+    disk, acknowledged, _ = run_until(None)
+    assert len(SCENARIO) == acknowledged
     return disk.operations - new_disk().operations
 
 
@@ -625,13 +625,13 @@ def count_operations():
 def test_a_power_cut_at_any_operation_loses_nothing_that_was_answered(keep, seeds):
     for crash_at in range(1, count_operations() + 1):
         for seed in range(seeds):
-            disk, answered, proposed = run_until(crash_at, seed=seed)
+            disk, acknowledged, proposed = run_until(crash_at, seed=seed)
 
             again = Alone(crashed(disk, keep), journal_bytes_max=JOURNAL_MAX)
 
             there = again.log.state.snapshot()
-            assert there in STATES[answered : proposed + 1], (
-                f"crash at {crash_at}, seed {seed}, {answered} answered"
+            assert there in STATES[acknowledged : proposed + 1], (
+                f"crash at {crash_at}, seed {seed}, {acknowledged} answered"
             )
             assert_goes_on(again)
 
@@ -640,7 +640,7 @@ def test_a_power_cut_at_any_operation_loses_nothing_that_was_answered(keep, seed
 def test_a_power_cut_in_the_start_after_a_power_cut_loses_nothing_either(keep):
     for crash_at in range(1, count_operations() + 1, 3):
         for second in range(1, 5):
-            disk, answered, _ = run_until(crash_at, seed=second)
+            disk, acknowledged, _ = run_until(crash_at, seed=second)
             disk.crash(keep)
             disk.crash_at = disk.operations + second
             try:
@@ -648,7 +648,7 @@ def test_a_power_cut_in_the_start_after_a_power_cut_loses_nothing_either(keep):
             except Crashed:
                 pass
             again = Alone(crashed(disk, keep))
-            assert again.log.state.snapshot() in STATES[answered:], f"crash at {crash_at}, then {second}"
+            assert again.log.state.snapshot() in STATES[acknowledged:], f"crash at {crash_at}, then {second}"
 
 
 def assert_goes_on(alone):
@@ -674,7 +674,7 @@ def test_a_memory_error_stops_the_log_and_a_restart_applies_the_entry(where, app
     alone.settle()
     alone.do(topic("refused", 10))
 
-    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 10 == [error.code for error in alone.answers[1:]]
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] * 10 == [error.code for error in alone.results[1:]]
     assert [("the broker ran out of memory while applying the metadata log", None)] == alone.failures
     assert (applied, ["begun", "ended"]) == (list(alone.log.state.topics), term)
     assert [journal_name(1)] == alone.disk.list(FOLDER)

@@ -119,8 +119,10 @@ class AgedLog:
         """Return the batches that a consumer is sent."""
         batches, offset = [], self._start
         while offset < self._end:
-            answer = self._ask(lambda: leader_of(self.at, TOPIC), fetch_request(TOPIC, offset), 12)
-            batches += split_batches(memoryview(bytearray(answer.responses[0].partitions[0].records or b"")))
+            response = self._ask(lambda: leader_of(self.at, TOPIC), fetch_request(TOPIC, offset), 12)
+            batches += split_batches(
+                memoryview(bytearray(response.responses[0].partitions[0].records or b""))
+            )
             offset = batches[-1].next_offset if batches else offset
         return batches
 
@@ -168,7 +170,7 @@ class AgedLog:
             lambda: leader_of(self.at, TOPIC),
             fetch_request(TOPIC, marker, max_wait_ms=500),
             12,
-            lambda answer: answer.responses[0].partitions[0].high_watermark > marker,
+            lambda response: response.responses[0].partitions[0].high_watermark > marker,
         )
         self._markers[name], self._end = marker, marker + 1
         if not commit:
@@ -179,8 +181,8 @@ class AgedLog:
         batch = build_batch([record(value, key=key, timestamp=timestamp) for key in keys], **producer)
         request = produce_request(TOPIC, bytes(batch))
         request.transactional_id = writer
-        answer = self._ask(lambda: leader_of(self.at, TOPIC), request, 9)
-        assert self._end == answer.responses[0].partition_responses[0].base_offset
+        response = self._ask(lambda: leader_of(self.at, TOPIC), request, 9)
+        assert self._end == response.responses[0].partition_responses[0].base_offset
         self._written += [Written(self._end + at, key, value, writer) for at, key in enumerate(keys)]
         self._end += len(keys)
 
@@ -210,8 +212,10 @@ class AgedLog:
 
     def _partition(self, is_wanted=lambda _: True):
         request = MetadataRequest(topics=[MetadataRequestTopic(name=TOPIC)], allow_auto_topic_creation=False)
-        answer = self._ask(lambda: self.at, request, 12, lambda told: is_wanted(told.topics[0].partitions[0]))
-        return answer.topics[0].partitions[0]
+        response = self._ask(
+            lambda: self.at, request, 12, lambda told: is_wanted(told.topics[0].partitions[0])
+        )
+        return response.topics[0].partitions[0]
 
     def _move_start(self, offset):
         partitions = [topics.DeleteRecordsPartition(partition_index=0, offset=offset)]
@@ -249,9 +253,9 @@ class AgedLog:
         deadline = time.monotonic() + LIMIT_S
         while True:
             with RawClient(address_of(where().servers)) as client:
-                answer = client.ask(request, version)
-            errors = [ErrorCode(code) for code in error_codes(answer) if code]
-            if not errors and is_wanted(answer):
-                return answer
-            assert time.monotonic() < deadline, (errors, answer)
+                response = client.ask(request, version)
+            errors = [ErrorCode(code) for code in error_codes(response) if code]
+            if not errors and is_wanted(response):
+                return response
+            assert time.monotonic() < deadline, (errors, response)
             time.sleep(0.02)

@@ -127,8 +127,8 @@ class Looker:
         offset = 0
         with RawClient(address_of(leader_of(self._at, topic, partition).servers)) as client:
             while True:
-                answer = client.ask(fetch_request(topic, offset, partition=partition), 12)
-                data = answer.responses[0].partitions[0]
+                response = client.ask(fetch_request(topic, offset, partition=partition), 12)
+                data = response.responses[0].partitions[0]
                 if data.error_code or not data.records:
                     return found
                 for batch in split_batches(memoryview(bytearray(data.records)), cut_tail=True):

@@ -262,26 +262,26 @@ class DriverClient(Client):
         why = "its driver ended"
         for line in self._process.stdout:
             try:
-                answer = json.loads(line)
+                response = json.loads(line)
             except ValueError:  # the client prints where only answers belong: nothing after it can be trusted
                 why = f"its driver said {line[:200]!r}"
                 self._process.kill()
                 break
-            self._settle(answer)
+            self._settle(response)
         with self._lock:
             left, self._asked = self._asked, {}
         for future in left.values():
             future.set_exception(ClientFailed(self.name, None, f"{why}:\n{self._log_tail()}"))
 
-    def _settle(self, answer: dict[str, Any]) -> None:
+    def _settle(self, response: dict[str, Any]) -> None:
         with self._lock:
-            future = self._asked.pop(answer["id"], None)
+            future = self._asked.pop(response["id"], None)
         if future is None:
             return
-        if "ok" in answer:
-            future.set_result(answer["ok"])
+        if "ok" in response:
+            future.set_result(response["ok"])
         else:
-            error = answer["error"]
+            error = response["error"]
             future.set_exception(ClientFailed(self.name, error.get("code"), error["message"]))
 
     def _log_tail(self) -> str:

@@ -101,7 +101,7 @@ def until(
         return [(member.name, len(member.read), member.error) for member in members]
 
     def checked() -> object:
-        found = _answer(look)
+        found = _result_of(look)
         if expected != found and any(member.failed() for member in members if member in _running):
             raise AssertionError(f"{what}: a member has failed; expected {expected}, found {found}; {said()}")
         return found
@@ -109,7 +109,7 @@ def until(
     eventually(checked, what, equals=expected, explain=said, limit_s=limit_s, pause_s=0.1)
 
 
-def _answer(look: Callable[[], object]) -> object:
+def _result_of(look: Callable[[], object]) -> object:
     try:
         return look()
     except ClientFailed as failed:

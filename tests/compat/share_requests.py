@@ -11,7 +11,7 @@ MEMBER = "AAAAAAAAAAAAAAAAAAAAAQ"
 
 
 def _asked(at, request, version):
-    eventually(lambda: at.ask(request, version), such_that=lambda answer: not any(error_codes(answer)))
+    eventually(lambda: at.ask(request, version), such_that=lambda response: not any(error_codes(response)))
 
 
 def _named(at):

@@ -115,9 +115,9 @@ def differences(world, client, may, choose_versions):
     for key, api in APIS.items():
         for version in choose_versions(range(api.served[0], api.served[1] + 1)):
             for request, names in probes(key, version, world.topic_id):
-                answer = client.ask(request, version)
-                found = set(error_codes(answer)) & set(DENIAL_CODES.values())
-                if key == 35 and version < 3 and not answer.results:  # these versions have no error code
+                response = client.ask(request, version)
+                found = set(error_codes(response)) & set(DENIAL_CODES.values())
+                if key == 35 and version < 3 and not response.results:  # these versions have no error code
                     found = {DENIAL_CODES[CLUSTER]}
                 if found != expected_denials(may, api.needs, names):
                     yield f"{NAMES[key][1]} v{version}: {found} for {request}"

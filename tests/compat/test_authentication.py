@@ -237,9 +237,12 @@ def test_a_credential_that_does_not_exist_cannot_be_deleted(secured):
 
 
 def test_an_unknown_mechanism_is_answered_with_the_enabled_ones(raw):
-    answer = handshake(raw, "GSSAPI")
+    response = handshake(raw, "GSSAPI")
 
-    assert (ErrorCode.UNSUPPORTED_SASL_MECHANISM, {*MECHANISMS}) == (answer.error_code, {*answer.mechanisms})
+    assert (ErrorCode.UNSUPPORTED_SASL_MECHANISM, {*MECHANISMS}) == (
+        response.error_code,
+        {*response.mechanisms},
+    )
     assert raw.closed()
 
 
@@ -265,10 +268,10 @@ def test_a_request_before_the_handshake_closes_the_connection(raw, message):
 def test_a_failed_login_is_answered_and_closed(raw, mechanism, message, why):
     handshake(raw, mechanism)
 
-    answer = authenticate(raw, message)
+    response = authenticate(raw, message)
 
-    assert ErrorCode.SASL_AUTHENTICATION_FAILED == answer.error_code
-    assert why in answer.error_message
+    assert ErrorCode.SASL_AUTHENTICATION_FAILED == response.error_code
+    assert why in response.error_message
     assert raw.closed()
 
 
@@ -302,10 +305,10 @@ def test_a_session_without_an_end_takes_no_second_login(raw):
     assert raw.ask(MetadataRequest(topics=[]), 9).brokers
 
 
-@pytest.mark.parametrize("password, answer", [(b"secret", b""), (b"wrong", None)])
-def test_messages_are_bare_after_a_handshake_of_version_0(raw, password, answer):
+@pytest.mark.parametrize("password, response", [(b"secret", b""), (b"wrong", None)])
+def test_messages_are_bare_after_a_handshake_of_version_0(raw, password, response):
     handshake(raw, "PLAIN", 0)
 
     raw.send_bytes(frame(b"\0ann\0" + password))
 
-    assert answer == raw.receive_frame()
+    assert response == raw.receive_frame()

@@ -128,8 +128,8 @@ def asked(rest: str, path: str, body: object = None, *, method: str = "GET") -> 
     headers = {"Content-Type": "application/json"}
     request = urllib.request.Request(rest + path, data=data, headers=headers, method=method)
     try:
-        with urllib.request.urlopen(request, timeout=30) as answer:
-            return json.loads(answer.read() or "null")
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return json.loads(response.read() or "null")
     except urllib.error.HTTPError as error:
         raise OSError(f"{error.code}: {error.read().decode()}") from error
 

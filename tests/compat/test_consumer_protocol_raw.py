@@ -105,9 +105,13 @@ def test_a_bad_heartbeat_gets_kafkas_error_and_no_other_member_notices(scene):
 def test_a_lost_answer_can_be_asked_for_again_with_the_previous_epoch(scene):
     a, _ = stable_pair(scene)
 
-    answer = a.beat(**a.joining | {"member_epoch": 2, "owned": a.partitions})
+    response = a.beat(**a.joining | {"member_epoch": 2, "owned": a.partitions})
 
-    assert (E.NONE, 3, 1) == (answer.error_code, answer.member_epoch, len(answer.assignment.topic_partitions))
+    assert (E.NONE, 3, 1) == (
+        response.error_code,
+        response.member_epoch,
+        len(response.assignment.topic_partitions),
+    )
 
 
 def test_a_fenced_member_rejoins_with_epoch_zero(scene):
@@ -123,9 +127,9 @@ def test_a_fenced_member_rejoins_with_epoch_zero(scene):
 def test_a_member_of_version_0_is_given_its_id(scene):
     member = RawConsumer(scene, "")
 
-    answer = member.beat(0, **member.joining)
+    response = member.beat(0, **member.joining)
 
-    assert [answer.member_id] == [each.member_id for each in scene.describe().members] != [""]
+    assert [response.member_id] == [each.member_id for each in scene.describe().members] != [""]
 
 
 def test_a_static_member_returns_without_a_rebalance(scene):

@@ -38,8 +38,8 @@ class CountedCall(RawClient):
             entity=[EntityData(entity_type=type, entity_name=name) for type, name in entity],
             ops=[OpData(key=key, value=value or 0.0, remove=value is None) for key, value in values.items()],
         )
-        [answer] = self.ask(AlterClientQuotasRequest(entries=[entry]), 1).entries
-        return int(answer.error_code)
+        [response] = self.ask(AlterClientQuotasRequest(entries=[entry]), 1).entries
+        return int(response.error_code)
 
     def quotas(self, *filters: tuple[str, int, str | None]) -> dict[Entity, dict[str, float]]:
         """What is found with a strict filter."""
@@ -137,11 +137,11 @@ def ms_since(began: float) -> float:
     return (time.monotonic() - began) * 1000 + 2
 
 
-def assert_throttled_for(batches: list[bytes], answer: Any, began: float) -> None:
+def assert_throttled_for(batches: list[bytes], response: Any, began: float) -> None:
     """The wait is the time that the bytes beyond the burst take at LIMIT. What has passed since `began` may count."""
     owed_ms = (sum(map(len, batches)) - BURST_BYTES) / LIMIT * 1000
     frames_ms = len(batches) * FRAME_BYTES_MAX / LIMIT * 1000
-    assert owed_ms - ms_since(began) <= answer.throttle_time_ms <= owed_ms + frames_ms
+    assert owed_ms - ms_since(began) <= response.throttle_time_ms <= owed_ms + frames_ms
 
 
 def test_a_producer_beyond_its_limit_is_served_and_told_to_wait(
@@ -151,11 +151,11 @@ def test_a_producer_beyond_its_limit_is_served_and_told_to_wait(
     batches, began = [batch(LARGE_BYTES)] * 2, time.monotonic()
     client.limit(producer_byte_rate=LIMIT)
 
-    answer = client.ask(produce_request(topic, batches[0]), 9)
+    response = client.ask(produce_request(topic, batches[0]), 9)
     again = connect().ask(produce_request(topic, batches[1]), 9)
 
-    assert 0 == answer.responses[0].partition_responses[0].error_code
-    assert_throttled_for(batches[:1], answer, began)
+    assert 0 == response.responses[0].partition_responses[0].error_code
+    assert_throttled_for(batches[:1], response, began)
     assert_throttled_for(batches, again, began)
 
 
@@ -189,9 +189,9 @@ def test_changes_of_partitions_beyond_the_limit_are_refused(client: CountedCall,
         for number, count in enumerate((16, 1))
     ]
 
-    answer = client.ask(CreateTopicsRequest(topics=wanted, timeout_ms=10_000), 7)
+    response = client.ask(CreateTopicsRequest(topics=wanted, timeout_ms=10_000), 7)
 
-    codes = {each.name: each.error_code for each in answer.topics}
+    codes = {each.name: each.error_code for each in response.topics}
     assert {f"{topic}-0": 0, f"{topic}-1": THROTTLING_QUOTA_EXCEEDED} == codes
     owed_ms = (16 / rate - 11) * 1000  # the bucket begins with the tokens of eleven seconds
-    assert owed_ms - ms_since(began) <= answer.throttle_time_ms <= owed_ms
+    assert owed_ms - ms_since(began) <= response.throttle_time_ms <= owed_ms

@@ -207,9 +207,11 @@ def taken_over(
     folder = tmp_path_factory.mktemp("transactions")
     with tarfile.open(ARCHIVE) as archive:
         archive.extractall(folder)
-    answers = json.loads((folder / "answers.json").read_text())
+    responses = json.loads((folder / "answers.json").read_text())
     shown = {
-        partition: sorted({at for answer in answers[f"{MIXED}-{partition}"]["seen"]["1"] for at in answer[3]})
+        partition: sorted(
+            {at for response in responses[f"{MIXED}-{partition}"]["seen"]["1"] for at in response[3]}
+        )
         for partition in range(kafka_transactions.PARTITIONS[MIXED])
     }
     successor = Successor(folder / "kbroker", certificates, folder / "killed", free_ports(1)[0])

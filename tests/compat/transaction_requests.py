@@ -102,9 +102,9 @@ def begun(at: At) -> Producer:
 
 
 def _granted(at: At, request: Message, version: int) -> Any:
-    answer = until_coordinated(lambda: at.ask(request, version))
-    assert not any(error_codes(answer)), answer
-    return answer
+    response = until_coordinated(lambda: at.ask(request, version))
+    assert not any(error_codes(response)), response
+    return response
 
 
 REQUESTS: dict[int, Callable[[int, At], Message]] = {

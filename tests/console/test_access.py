@@ -94,11 +94,11 @@ def test_a_stranger_cannot_send_a_large_form(running):
 def test_the_token_becomes_a_cookie_and_leaves_the_address(running):
     token, visitor = running.link.partition("=")[2], Visitor(running.origin)
 
-    answer = visitor.get("/topics", q="a", token=token)
+    response = visitor.get("/topics", q="a", token=token)
 
-    assert "/topics?q=a" == answer.headers["location"]
-    assert {"HttpOnly", "SameSite=lax"} <= set(answer.headers["set-cookie"].split("; "))
-    assert token not in answer.headers["set-cookie"] + visitor.follow(answer).body.decode()
+    assert "/topics?q=a" == response.headers["location"]
+    assert {"HttpOnly", "SameSite=lax"} <= set(response.headers["set-cookie"].split("; "))
+    assert token not in response.headers["set-cookie"] + visitor.follow(response).body.decode()
 
 
 @pytest.mark.parametrize(
@@ -132,10 +132,10 @@ def test_a_foreign_host_or_origin_is_refused_even_with_the_token(broker, visitor
 def test_a_link_on_another_site_opens_a_page_and_changes_nothing(broker, visitor, topic):
     link = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Dest": "document"}
 
-    answer = visitor.get(f"/topics/{topic}/delete", link, confirmed=1)
+    response = visitor.get(f"/topics/{topic}/delete", link, confirmed=1)
 
-    assert f"Delete {topic}?" in answer.text
-    assert "default-src 'self'" in answer.headers["content-security-policy"]
+    assert f"Delete {topic}?" in response.text
+    assert "default-src 'self'" in response.headers["content-security-policy"]
     assert 403 == visitor.post(f"/topics/{topic}/delete", confirmed=1, form_token="guessed").status
     assert topic in broker.topics()
 
@@ -180,9 +180,9 @@ def test_a_shared_console_takes_a_login_over_https_and_limits_the_attempts(with_
         refusals = [visitor.post("/login", user="bob", password="wrong").status for _ in range(6)]
         assert 429 == visitor.post("/login", user="bob", password=PASSWORD).status
         assert 403 == visitor.post("/login", FOREIGN, user="anne", password=PASSWORD).status
-        answer = visitor.post("/login", user="anne", password=PASSWORD, next="/topics")
-        assert {"HttpOnly", "Secure"} <= set(answer.headers["set-cookie"].split("; "))
-        page = visitor.follow(answer)
+        response = visitor.post("/login", user="anne", password=PASSWORD, next="/topics")
+        assert {"HttpOnly", "Secure"} <= set(response.headers["set-cookie"].split("; "))
+        page = visitor.follow(response)
         cookies = dict(visitor.cookies)
         visitor.post("/logout")
         visitor.cookies = cookies
@@ -304,9 +304,9 @@ def test_a_login_as_another_user_ends_the_former_session_unless_it_fails(privile
 
     assert 401 == visitor.post("/login", user="anne", password="wrong").status
     assert "secret-topic" in copy.get("/topics").text
-    answer = visitor.post("/login", user="anne", password=PASSWORD, next="//example.com")
+    response = visitor.post("/login", user="anne", password=PASSWORD, next="//example.com")
 
-    assert "/" == answer.headers["location"]
+    assert "/" == response.headers["location"]
     assert "secret-topic" not in visitor.get("/topics").text
     assert 401 == copy.get("/topics").status
 
@@ -328,9 +328,9 @@ def test_a_former_password_changes_nothing_over_an_open_connection_and_ends_its_
     form = hidden_fields(cy.get("/new-topic"))
 
     set_password("another")
-    answer = cy.post("/new-topic", **form, topic="fresh", partitions=1)
+    response = cy.post("/new-topic", **form, topic="fresh", partitions=1)
 
-    assert answer.headers["location"].startswith("/login")
+    assert response.headers["location"].startswith("/login")
     assert "fresh" not in privileged.broker.topics()
     assert 401 == cy.get("/topics").status
 

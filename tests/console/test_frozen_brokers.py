@@ -20,7 +20,7 @@ ONLY_SHORT_WAITS = {
     "console.app:PAGE_SECONDS_MAX": NEVER_S,
     "console.clusters:CONNECT_SECONDS": NEVER_S,
     "client.connection:CONNECT_SECONDS_MAX": NEVER_S,
-    "client.connection:ANSWER_SECONDS_MAX": NEVER_S,
+    "client.connection:RESPONSE_SECONDS_MAX": NEVER_S,
 }
 PATHS = [path.format(name="orders", partition=0, offset=0, reset="1") for path, *_ in PAGES]
 GROUP_PATHS = {"/groups/orders", "/groups/orders/reset", "/groups/orders/resend", "/groups/orders/delete"}

@@ -87,8 +87,8 @@ def test_the_overview_lists_the_most_urgent_groups_then_abandoned_ones_and_reuse
             assert requests == [len(broker.requests(api)) for api in ("ListGroups", "Fetch")]
             behind = visitor.get(page.link("Show all groups that are behind"))
 
-    def groups_in(answer):
-        return re.findall(r'href="/groups/([^"]*)"', answer.body.decode())
+    def groups_in(response):
+        return re.findall(r'href="/groups/([^"]*)"', response.body.decode())
 
     assert ["blocked", "slow", "crashed", "abandoned"] == groups_in(page)
     assert ["blocked", "slow", "abandoned", "crashed"] == groups_in(behind)

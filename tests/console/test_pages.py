@@ -264,10 +264,10 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
     ],
 )
 def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topic, path, status, words):
-    answer = visitor.get(path.format(topic))
+    response = visitor.get(path.format(topic))
 
-    assert status == answer.status
-    assert words in answer.text
+    assert status == response.status
+    assert words in response.text
     assert "missing" not in broker.topics()
 
 
@@ -289,11 +289,11 @@ def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topi
     ],
 )
 def test_a_refused_form_names_the_cause_and_keeps_what_was_typed(visitor, topic, path, fields, words):
-    answer = visitor.submit(path.format(topic), **fields)
+    response = visitor.submit(path.format(topic), **fields)
 
-    assert 400 == answer.status
-    assert words in answer.text
-    assert fields.get("topic", fields.get("value")).encode() in answer.body
+    assert 400 == response.status
+    assert words in response.text
+    assert fields.get("topic", fields.get("value")).encode() in response.body
 
 
 @pytest.mark.slow

@@ -189,9 +189,12 @@ def test_a_deleted_user_changes_nothing_more(secured):
     secured.run("user", "delete", "leaver", "--yes")
     set_acls(secured.admin, allow("ALL", "TOPIC", topic, user="leaver"))
 
-    answer = leaver.post(f"/topics/{topic}/delete", **hidden_fields(question), confirmed=1)
+    response = leaver.post(f"/topics/{topic}/delete", **hidden_fields(question), confirmed=1)
 
-    assert (True, True) == (answer.headers["location"].startswith("/login"), topic in secured.broker.topics())
+    assert (True, True) == (
+        response.headers["location"].startswith("/login"),
+        topic in secured.broker.topics(),
+    )
 
 
 def test_a_new_login_ends_the_one_that_it_replaces_and_a_failed_one_does_not(secured):

@@ -53,7 +53,7 @@ class Bench:
     def __init__(self, stand=None, *, load=True, table=None, codec=compression.NONE, **topic):
         self.stand = stand or Stand(topic=config(**topic))
         self.table = table or Table()
-        self.answers = {}
+        self.responses = {}
         self.state_log = StateMachineLog(
             self.stand.partition,
             self.table,
@@ -79,8 +79,8 @@ class Bench:
         """Append; under `name` its answer will be noted, and the rows change when it counts."""
 
         def done(error):
-            assert name not in self.answers, f"{name} is answered again"
-            self.answers[name] = error
+            assert name not in self.responses, f"{name} is answered again"
+            self.responses[name] = error
 
         def committed():
             for each in records:

@@ -31,9 +31,9 @@ def house():
 
 
 def require(gate, level):
-    answers = []
-    gate.require(level, answers.append)
-    return answers
+    responses = []
+    gate.require(level, responses.append)
+    return responses
 
 
 @pytest.mark.parametrize("level", features.FIRST_USES)
@@ -100,11 +100,11 @@ def test_no_election_is_awaited(house):
 
 def test_a_missing_majority_is_awaited_briefly_and_a_late_result_answers_nobody_twice(house):
     gate, pending = in_a_cluster(house, leader=1)
-    answers = require(gate, features.CONSUMER_GROUPS)
-    assert [] == answers
+    responses = require(gate, features.CONSUMER_GROUPS)
+    assert [] == responses
 
     house.clock.advance(int(WAIT_SECONDS * 1000))
-    assert 1 == len(answers)
+    assert 1 == len(responses)
     pending[0](None, None)
 
-    assert [ErrorCode.COORDINATOR_NOT_AVAILABLE] == [error.code for error in answers]
+    assert [ErrorCode.COORDINATOR_NOT_AVAILABLE] == [error.code for error in responses]

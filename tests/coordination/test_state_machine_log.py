@@ -30,7 +30,7 @@ def test_changes_of_one_turn_are_one_batch():
     bench.put("b", (b"l", b"2"), (b"k", b"3"))
     bench.settle()
 
-    assert {"a": ErrorCode.NONE, "b": ErrorCode.NONE} == bench.answers
+    assert {"a": ErrorCode.NONE, "b": ErrorCode.NONE} == bench.responses
     assert [3] == [batch.count for batch in bench.stand.batches()]
     assert {b"k": b"3", b"l": b"2"} == bench.table.rows == bench.reread()
 
@@ -51,7 +51,7 @@ def test_a_change_that_fits_no_batch_is_refused_unless_it_is_divisible():
     bench.put("divisible", (b"c", b"x" * 50), (b"d", b"x" * 50))
     bench.settle()
 
-    assert {"whole": ErrorCode.MESSAGE_TOO_LARGE, "divisible": ErrorCode.NONE} == bench.answers
+    assert {"whole": ErrorCode.MESSAGE_TOO_LARGE, "divisible": ErrorCode.NONE} == bench.responses
     assert {b"c", b"d"} == bench.reread().keys()
 
 
@@ -74,7 +74,7 @@ def test_very_many_records_are_written_a_batch_in_each_turn(monkeypatch):
 
     assert len(ends) >= 4
     assert ends == sorted(set(ends))
-    assert {"many": ErrorCode.NONE, "next": ErrorCode.NONE, "last": ErrorCode.NONE} == bench.answers
+    assert {"many": ErrorCode.NONE, "next": ErrorCode.NONE, "last": ErrorCode.NONE} == bench.responses
     assert (b"y", b"z") == (bench.table.rows[b"k0"], bench.table.rows[b"k1"])
     assert bench.table.rows == bench.reread()
 
@@ -92,7 +92,7 @@ def test_the_end_of_a_state_log_answers_callers_of_a_long_write(monkeypatch):
     end = bench.stand.partition.log.end
     bench.settle()
 
-    assert dict.fromkeys(("many", "next", "last"), ErrorCode.NOT_COORDINATOR) == bench.answers
+    assert dict.fromkeys(("many", "next", "last"), ErrorCode.NOT_COORDINATOR) == bench.responses
     assert end == bench.stand.partition.log.end
 
 
@@ -100,11 +100,11 @@ def test_a_change_applies_once_it_is_flushed():
     bench = Bench()
     bench.put("a", (b"k", b"1"))
     bench.stand.turn()
-    assert ({}, {}) == (bench.answers, bench.table.rows)
+    assert ({}, {}) == (bench.responses, bench.table.rows)
 
     bench.stand.flush()
 
-    assert ({"a": ErrorCode.NONE}, {b"k": b"1"}) == (bench.answers, bench.table.rows)
+    assert ({"a": ErrorCode.NONE}, {b"k": b"1"}) == (bench.responses, bench.table.rows)
 
 
 def test_the_fast_batch_builder_writes_the_same_bytes_as_the_general_one():
@@ -137,7 +137,7 @@ def test_batches_are_no_larger_than_the_topic_allows(limits):
     bench.put("b", *[(b"b%d" % number, b"v" * 20) for number in range(3)])
     bench.settle()
 
-    assert {"a": ErrorCode.NONE, "b": ErrorCode.NONE} == bench.answers
+    assert {"a": ErrorCode.NONE, "b": ErrorCode.NONE} == bench.responses
     assert all(batch.size <= 300 for batch in bench.stand.batches())
     assert 23 == len(bench.table.rows)
     assert bench.table.rows == bench.reread()
@@ -149,7 +149,7 @@ def test_own_batches_are_written_where_the_topics_codec_makes_them_larger():
     bench.put("a", *[(b"%d" % number, value) for number, value in enumerate(values)])
     bench.settle()
 
-    assert {"a": ErrorCode.NONE} == bench.answers
+    assert {"a": ErrorCode.NONE} == bench.responses
     assert values == list(bench.reread().values())
 
 
@@ -159,7 +159,7 @@ def test_a_record_that_is_too_large_is_refused_and_nothing_else():
     bench.put("b", (b"b", b"1"))
     bench.settle()
 
-    assert {"a": ErrorCode.MESSAGE_TOO_LARGE, "b": ErrorCode.NONE} == bench.answers
+    assert {"a": ErrorCode.MESSAGE_TOO_LARGE, "b": ErrorCode.NONE} == bench.responses
     assert {b"b": b"1"} == bench.table.rows == bench.reread()
 
 
@@ -172,7 +172,7 @@ def test_a_failed_write_changes_no_state():
     bench.settle()
     bench.stand.disk.fail = None
 
-    assert {"a": ErrorCode.NONE, "b": ErrorCode.KAFKA_STORAGE_ERROR} == bench.answers
+    assert {"a": ErrorCode.NONE, "b": ErrorCode.KAFKA_STORAGE_ERROR} == bench.responses
     assert {b"k": b"1"} == bench.table.rows == bench.reread()
 
 
@@ -185,7 +185,7 @@ def test_a_failed_sync_changes_no_state():
     bench.settle()
     bench.stand.disk.fail = None
 
-    assert {"a": ErrorCode.NONE, "b": ErrorCode.KAFKA_STORAGE_ERROR} == bench.answers
+    assert {"a": ErrorCode.NONE, "b": ErrorCode.KAFKA_STORAGE_ERROR} == bench.responses
     assert {b"k": b"1"} == bench.table.rows == bench.reread()
 
 
@@ -205,7 +205,7 @@ def test_a_change_written_only_in_part_reloads_the_state():
     bench.stand.disk.fail = None
     bench.settle()
 
-    assert bench.answers["a"]
+    assert bench.responses["a"]
     assert ["reset", "finish", "loaded"] == bench.table.story[-3:]
     assert bench.table.rows == bench.reread()
 
@@ -215,11 +215,11 @@ def test_a_change_on_a_slow_disk_times_out_and_applies_later():
     bench.put("a", (b"k", b"1"))
     bench.stand.turn()
     bench.stand.clock.advance(4_999)
-    assert {} == bench.answers
+    assert {} == bench.responses
 
     bench.stand.clock.advance(1)
 
-    assert ({"a": ErrorCode.REQUEST_TIMED_OUT}, {}) == (bench.answers, bench.table.rows)
+    assert ({"a": ErrorCode.REQUEST_TIMED_OUT}, {}) == (bench.responses, bench.table.rows)
     bench.settle()
     assert {b"k": b"1"} == bench.table.rows == bench.reread()
 
@@ -236,7 +236,7 @@ def test_a_change_that_fails_after_its_timeout_reloads_the_state():
     bench.stand.disk.fail = lambda what, path: errno.EIO if what == "sync" else None
     bench.settle()
 
-    assert ErrorCode.REQUEST_TIMED_OUT == bench.answers["b"]
+    assert ErrorCode.REQUEST_TIMED_OUT == bench.responses["b"]
     assert ["reset", "finish", "loaded"] == bench.table.story
     assert {b"k": b"1"} == bench.table.rows
 
@@ -248,7 +248,7 @@ def test_an_error_during_a_write_answers_its_callers():
 
     bench.settle()
 
-    assert dict.fromkeys("ab", ErrorCode.NOT_COORDINATOR) == bench.answers
+    assert dict.fromkeys("ab", ErrorCode.NOT_COORDINATOR) == bench.responses
     assert (LogState.SERVING, {}) == (bench.state_log.state, bench.table.rows)
 
 
@@ -261,10 +261,10 @@ def test_each_change_has_its_own_timeout():
     bench.stand.turn()
 
     bench.stand.clock.advance(2_000)
-    assert {"a": ErrorCode.REQUEST_TIMED_OUT} == bench.answers
+    assert {"a": ErrorCode.REQUEST_TIMED_OUT} == bench.responses
     bench.settle()
 
-    assert {"a": ErrorCode.REQUEST_TIMED_OUT, "b": ErrorCode.NONE} == bench.answers
+    assert {"a": ErrorCode.REQUEST_TIMED_OUT, "b": ErrorCode.NONE} == bench.responses
     assert {b"k": b"2"} == bench.table.rows
 
 
@@ -278,7 +278,7 @@ def test_the_end_of_a_state_log_answers_all_callers():
     bench.put("c", (b"k", b"3"))
     bench.settle()
 
-    assert dict.fromkeys("bac", ErrorCode.NOT_COORDINATOR) == bench.answers
+    assert dict.fromkeys("bac", ErrorCode.NOT_COORDINATOR) == bench.responses
     assert {} == bench.table.rows
     assert {b"k": b"1"} == bench.reread()
 
@@ -293,7 +293,7 @@ def test_a_callback_that_raises_does_not_stop_the_others():
     bench.put("a", (b"l", b"2"))
     bench.settle()
 
-    assert {"a": ErrorCode.NONE} == bench.answers
+    assert {"a": ErrorCode.NONE} == bench.responses
 
 
 def test_too_few_in_sync_replicas_refuse_a_change():
@@ -303,7 +303,7 @@ def test_too_few_in_sync_replicas_refuse_a_change():
     bench.put("a", (b"k", b"1"))
     bench.settle()
 
-    assert {"a": ErrorCode.NOT_ENOUGH_REPLICAS} == bench.answers
+    assert {"a": ErrorCode.NOT_ENOUGH_REPLICAS} == bench.responses
 
 
 # -- loading

@@ -23,7 +23,7 @@ class Event(NamedTuple):
 
 def violations(events: list[Event], stored: Stored) -> list[str]:
     """Return every broken promise. Each begins with its kind."""
-    return [*_of_log(stored), *_of_answers(events, stored), *_of_positions(events, stored)]
+    return [*_of_log(stored), *_of_responses(events, stored), *_of_positions(events, stored)]
 
 
 def _of_log(stored: Stored) -> Iterator[str]:
@@ -41,7 +41,7 @@ def _of_log(stored: Stored) -> Iterator[str]:
         highest[partition, producer] = max(highest[partition, producer], int(number))
 
 
-def _of_answers(events: list[Event], stored: Stored) -> Iterator[str]:
+def _of_responses(events: list[Event], stored: Stored) -> Iterator[str]:
     held = {(partition, value) for (partition, _), value in stored.items()}
     for kind, partition, offset, value, *_ in events:
         there = stored.get((partition, offset))

@@ -102,13 +102,13 @@ def test_a_file_system_that_fails_ends_the_broker_and_loses_nothing_acknowledged
     wire, waiting = broker.wire(), broker.wire()
     values = [b"%d" % number for number in range(ACKED)]
     assert {0} == {send(wire, "t", value) for value in values}
-    answers = []
+    responses = []
 
     def wait_for_news():
         try:
-            answers.append(fetch(waiting, "t", 0, ACKED, wait_ms=3_600_000).error_code)
+            responses.append(fetch(waiting, "t", 0, ACKED, wait_ms=3_600_000).error_code)
         except OSError as error:
-            answers.append(error)
+            responses.append(error)
 
     reader = threading.Thread(target=wait_for_news)
     reader.start()
@@ -117,7 +117,7 @@ def test_a_file_system_that_fails_ends_the_broker_and_loses_nothing_acknowledged
     assert ErrorCode.KAFKA_STORAGE_ERROR == send(wire, "t", b"refused")
     assert cure in ended(broker)
     reader.join(60)
-    assert 1 == len(answers)  # an answer or a closed connection, within moments
+    assert 1 == len(responses)  # an answer or a closed connection, within moments
     wire.close()
     waiting.close()
 

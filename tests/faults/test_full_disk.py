@@ -179,17 +179,18 @@ def test_commits_are_refused_while_the_disk_is_full_and_groups_go_on(broker, dis
     monkeypatch.setattr(routing, "UNDER_WAY", (14, 15))  # 16 is what a refused commit is answered
     with broker.admin() as admin:
         admin.create_topic("t")
-    at, answered = ("t", 0), -1
+    at, acknowledged = ("t", 0), -1
     with RawClient(("127.0.0.1", broker.port)) as raw:
         member = raw_groups.join(raw, "members", session_ms=600_000)
         disk.fill()
-        while (code := raw_groups.commit(raw, "simple", {at: answered + 1})) == 0:  # what is left of a block
-            answered += 1
-            assert answered < COMMITS_MAX, "the disk is never full"
+        # These commits fill what is left of a block.
+        while (code := raw_groups.commit(raw, "simple", {at: acknowledged + 1})) == 0:
+            acknowledged += 1
+            assert acknowledged < COMMITS_MAX, "the disk is never full"
 
         assert ErrorCode.NOT_COORDINATOR == code
         assert ErrorCode.NOT_COORDINATOR == raw_groups.commit(raw, "members", {at: 1}, member)
-        assert answered == raw_groups.committed(raw, "simple").get(at, -1)
+        assert acknowledged == raw_groups.committed(raw, "simple").get(at, -1)
         assert 0 == raw_groups.beat(raw, "members", member)
 
         disk.free()

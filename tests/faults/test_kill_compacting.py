@@ -62,10 +62,10 @@ def fill(client: RawClient, moments: random.Random, last: dict[bytes, tuple[int,
             for _ in range(RECORDS)
         ]
         [topic] = client.ask(produce_request("t", build_batch(of)), 9).responses
-        [answer] = topic.partition_responses
-        assert answer.error_code == 0
+        [response] = topic.partition_responses
+        assert response.error_code == 0
         for number, one in enumerate(of):
-            last[one.key] = (answer.base_offset + number, one.value)
+            last[one.key] = (response.base_offset + number, one.value)
 
 
 def stored(client: RawClient) -> dict[bytes, tuple[int, bytes]]:

@@ -43,11 +43,11 @@ def broker(tmp_path):
 class Committer(threading.Thread):
     """Commits rising offsets of some groups until the connection ends."""
 
-    def __init__(self, broker, groups, sent, answered):
+    def __init__(self, broker, groups, sent, acknowledged):
         super().__init__(daemon=True)
         self.raw = RawClient(("127.0.0.1", broker.port))
         self.groups = groups
-        self.sent, self.answered = sent, answered
+        self.sent, self.acknowledged = sent, acknowledged
 
     def run(self):
         try:
@@ -62,7 +62,7 @@ class Committer(threading.Thread):
         self.sent[group] = offset
         wanted = {("t", partition): offset for partition in range(PARTITIONS)}
         if raw_groups.commit(self.raw, group, wanted) == 0:
-            self.answered[group] = offset
+            self.acknowledged[group] = offset
 
 
 def test_kills_lose_no_commit_that_was_answered(broker):
@@ -70,12 +70,12 @@ def test_kills_lose_no_commit_that_was_answered(broker):
     broker.start()
     with broker.admin() as admin:
         admin.create_topic("t", PARTITIONS)
-    sent, answered = {}, {}
+    sent, acknowledged = {}, {}
     with RawClient(("127.0.0.1", broker.port)) as raw:
         member = raw_groups.join(raw, "members", session_ms=600_000)
 
     for kill in range(KILLS):
-        committers = [Committer(broker, GROUPS[number::2], sent, answered) for number in range(2)]
+        committers = [Committer(broker, GROUPS[number::2], sent, acknowledged) for number in range(2)]
         for committer in committers:
             committer.start()
         time.sleep(moments.uniform(*RUN_S))
@@ -91,8 +91,8 @@ def test_kills_lose_no_commit_that_was_answered(broker):
                 found = raw_groups.committed(raw, group)
                 for partition in range(PARTITIONS):
                     offset = found.get(("t", partition), -1)
-                    assert answered.get(group, -1) <= offset <= sent.get(group, -1), (
-                        f"kill {kill}, seed {SEED}, {group}: {answered.get(group)}, {found}, {sent.get(group)}"
+                    assert acknowledged.get(group, -1) <= offset <= sent.get(group, -1), (
+                        f"kill {kill}, seed {SEED}, {group}: {acknowledged.get(group)}, {found}, {sent.get(group)}"
                     )
 
-    assert sum(answered.values()) > KILLS
+    assert sum(acknowledged.values()) > KILLS

@@ -43,11 +43,11 @@ def test_each_schema_gets_one_id_and_none_is_lost(schemas, kills, options):
             assert time.monotonic() < deadline
             with suppress(OSError, http.client.HTTPException):
                 api = registries[attempt % INSTANCES].api
-                answer = api.send("POST", f"/subjects/s{number // 4}/versions", {"schema": schema})
-                if answer.status == 200:
-                    acknowledged[schema] = answer.body
+                response = api.send("POST", f"/subjects/s{number // 4}/versions", {"schema": schema})
+                if response.status == 200:
+                    acknowledged[schema] = response.body
                     return
-                assert answer.body["error_code"] in (50001, 50002), answer.body
+                assert response.body["error_code"] in (50001, 50002), response.body
             time.sleep(0.02)
 
     with Cluster(3, {"log.cleaner.backoff.ms": 500, **options}) as cluster, ExitStack() as stack:

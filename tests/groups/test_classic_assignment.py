@@ -40,24 +40,24 @@ def test_members_get_their_assignment_once_the_leaders_is_written(stage):
 
     assert (True, True, GroupState.COMPLETING) == (a.waits, b.waits, stage.state)
     stage.committed()
-    assert (b"A", b"B", GroupState.STABLE) == (a.answer.assignment, b.answer.assignment, stage.state)
-    assert ("consumer", "range") == (b.answer.protocol_type, b.answer.protocol_name)
+    assert (b"A", b"B", GroupState.STABLE) == (a.response.assignment, b.response.assignment, stage.state)
+    assert ("consumer", "range") == (b.response.protocol_type, b.response.protocol_name)
 
 
 def test_a_sync_after_the_leaders_is_answered_at_once(stage):
     completing(stage, "a", "b")
     stage.sync("a", {"a": b"A", "b": b"B"})
 
-    assert b"B" == stage.sync("b").answer.assignment
-    assert b"B" == stage.sync("b").answer.assignment
+    assert b"B" == stage.sync("b").response.assignment
+    assert b"B" == stage.sync("b").response.assignment
 
 
 def test_a_member_without_partitions_gets_an_empty_assignment(stage):
     completing(stage, "a", "b")
     a = stage.sync("a", {"stranger": b"X"})
 
-    assert (NONE, b"") == (a.error, a.answer.assignment)
-    assert (NONE, b"") == (stage.sync("b").error, stage.sync("b").answer.assignment)
+    assert (NONE, b"") == (a.error, a.response.assignment)
+    assert (NONE, b"") == (stage.sync("b").error, stage.sync("b").response.assignment)
     assert [b"", b""] == [member.assignment for member in stage.written[-1].record.members]
 
 
@@ -67,7 +67,7 @@ def test_assignments_sent_by_followers_are_ignored(stage):
     assert b.waits
     stage.sync("a", {"b": b"B"})
 
-    assert b"B" == b.answer.assignment
+    assert b"B" == b.response.assignment
 
 
 @pytest.mark.parametrize("how", ["leaves", "goes", "brings news"])
@@ -91,7 +91,7 @@ def test_a_second_sync_of_a_member_answers_its_first(stage):
 
     assert (REBALANCING, True) == (earlier.error, later.waits)
     stage.sync("a", {"b": b"B"})
-    assert b"B" == later.answer.assignment
+    assert b"B" == later.response.assignment
 
 
 def test_a_repeated_sync_of_the_leader_writes_its_assignment_once(stage):
@@ -101,7 +101,7 @@ def test_a_repeated_sync_of_the_leader_writes_its_assignment_once(stage):
     later = stage.sync("a", {"a": b"second"})
     stage.committed()
 
-    assert (REBALANCING, b"first", 1) == (earlier.error, later.answer.assignment, len(stage.written))
+    assert (REBALANCING, b"first", 1) == (earlier.error, later.response.assignment, len(stage.written))
 
 
 def test_the_waiting_sync_of_a_member_that_leaves_is_answered(stage):
@@ -201,10 +201,10 @@ def test_an_assignment_that_cannot_be_written_starts_a_rebalance(stage, failure,
     asked = stage.sync_all("a", "b")
     stage.committed(failure)
 
-    assert ([told, told], [b"", b""]) == ([a.error for a in asked], [a.answer.assignment for a in asked])
+    assert ([told, told], [b"", b""]) == ([a.error for a in asked], [a.response.assignment for a in asked])
     assert GroupState.PREPARING is stage.state
     a, b = stage.join("a"), stage.join("b")
-    assert [2, 2] == [a.answer.generation, b.answer.generation]
+    assert [2, 2] == [a.response.generation, b.response.generation]
 
 
 @pytest.mark.parametrize("outcome", [NONE, ErrorCode.REQUEST_TIMED_OUT])
@@ -215,7 +215,7 @@ def test_an_assignment_written_after_the_next_rebalance_began_is_ignored(stage, 
     overtaken = stage.written[-1]
     a, b = stage.join("b", metadata=b"news"), stage.join("a")
     assert [REBALANCING, REBALANCING] == [one.error for one in asked]
-    assert [2, 2] == [a.answer.generation, b.answer.generation]
+    assert [2, 2] == [a.response.generation, b.response.generation]
 
     stage.happen(Written(overtaken.token, outcome))
 
@@ -243,8 +243,8 @@ def test_after_a_restart_members_go_on_in_their_generation(stage):
         stage.beat("a"),
         stage.beat("b"),
     )
-    assert (NONE, b"b") == (stage.sync("b").error, stage.sync("b").answer.assignment)
-    assert 1 == stage.join("b").answer.generation
+    assert (NONE, b"b") == (stage.sync("b").error, stage.sync("b").response.assignment)
+    assert 1 == stage.join("b").response.generation
     assert NONE == stage.commit("b")
     assert stage.join("a").waits, "the leader still leads"
 
@@ -273,7 +273,7 @@ def test_after_a_restart_an_empty_group_keeps_its_generation(stage):
     assert START_MS + 6000 == stage.group.state_timestamp_ms
     joined = stage.join("a", "", version=3)
     stage.pass_time(3)
-    assert 3 == joined.answer.generation
+    assert 3 == joined.response.generation
 
 
 def test_static_members_are_known_after_a_restart(stage):
@@ -316,5 +316,5 @@ def test_a_closed_group_answers_waiting_joins(stage):
     effects = stage.group.close(ErrorCode.NOT_COORDINATOR, stage.now)
     stage.perform(effects)
 
-    assert (ErrorCode.NOT_COORDINATOR, "a#1") == (a.error, a.answer.member_id)
+    assert (ErrorCode.NOT_COORDINATOR, "a#1") == (a.error, a.response.member_id)
     assert not any(isinstance(effect, Write) for effect in effects)

@@ -30,13 +30,13 @@ def stage() -> Stage:
 def test_a_new_member_must_join_again_with_the_id_it_is_given(stage):
     first = stage.join("a")
 
-    assert (ErrorCode.MEMBER_ID_REQUIRED, "a#1") == (first.error, first.answer.member_id)
+    assert (ErrorCode.MEMBER_ID_REQUIRED, "a#1") == (first.error, first.response.member_id)
     assert [] == stage.members()
 
     second = stage.join("a")
     stage.pass_time(3)
 
-    assert (NONE, "a#1", 1) == (second.error, second.answer.member_id, second.answer.generation)
+    assert (NONE, "a#1", 1) == (second.error, second.response.member_id, second.response.generation)
 
 
 def test_an_old_client_and_a_static_member_need_no_id_first(stage):
@@ -44,17 +44,17 @@ def test_an_old_client_and_a_static_member_need_no_id_first(stage):
     stage.pass_time(6)
 
     assert (NONE, NONE) == (old.error, static.error)
-    assert ("old#1", "S#2") == (old.answer.member_id, static.answer.member_id)
+    assert ("old#1", "S#2") == (old.response.member_id, static.response.member_id)
 
 
 def test_only_the_leader_gets_the_list_of_members(stage):
     a, b = stage.join("a", version=3, metadata=b"A"), stage.join("b", instance="B", metadata=b"B")
     stage.pass_time(6)
 
-    assert (("a#1", None, b"A"), ("B#2", "B", b"B")) == a.answer.members
-    assert () == b.answer.members
-    assert ("a#1", "a#1") == (a.answer.leader, b.answer.leader)
-    assert ("consumer", "range") == (a.answer.protocol_type, a.answer.protocol_name)
+    assert (("a#1", None, b"A"), ("B#2", "B", b"B")) == a.response.members
+    assert () == b.response.members
+    assert ("a#1", "a#1") == (a.response.leader, b.response.leader)
+    assert ("consumer", "range") == (a.response.protocol_type, a.response.protocol_name)
 
 
 def test_a_member_id_that_is_never_used_delays_a_rebalance_until_its_session_ends(stage):
@@ -65,7 +65,7 @@ def test_a_member_id_that_is_never_used_delays_a_rebalance_until_its_session_end
     stage.pass_time(7.9)
     assert again.waits
     stage.pass_time(0.3)
-    assert (NONE, 2) == (again.error, again.answer.generation)
+    assert (NONE, 2) == (again.error, again.response.generation)
     assert UNKNOWN == stage.join("b").error
 
 
@@ -77,7 +77,7 @@ def test_a_client_may_leave_with_an_id_it_has_not_joined_with(stage):
 
     left = stage.leave("b")
 
-    assert ((("b#2", None, NONE),), NONE) == (left.answer.members, again.error)
+    assert ((("b#2", None, NONE),), NONE) == (left.response.members, again.error)
 
 
 def test_leaving_with_an_unused_id_starts_no_rebalance(stage):
@@ -107,9 +107,9 @@ def test_a_static_member_cannot_join_with_the_id_given_to_a_dynamic_one(stage):
 
 
 def test_a_long_client_id_makes_an_id_that_fits_into_a_record(stage):
-    answer = stage.join("é" * 30_000).answer
+    response = stage.join("é" * 30_000).response
 
-    assert 2_002 == len(answer.member_id.encode())
+    assert 2_002 == len(response.member_id.encode())
 
 
 # -- the first rebalance waits
@@ -126,7 +126,7 @@ def test_the_first_rebalance_waits_while_members_come():
     assert a.waits
     stage.pass_time(3.2)  # 9 s, since c came; nobody did since
 
-    assert [1, 1, 1] == [asked.answer.generation for asked in (a, b, c)]
+    assert [1, 1, 1] == [asked.response.generation for asked in (a, b, c)]
     assert ["a", "b", "c"] == stage.members()
 
 
@@ -139,13 +139,13 @@ def test_the_first_rebalance_waits_no_longer_than_the_rebalance_timeout():
         stage.join(f"b{n}", version=3, rebalance_ms=10_000)
     stage.pass_time(1)
 
-    assert (NONE, 10) == (a.error, len(a.answer.members))
+    assert (NONE, 10) == (a.error, len(a.response.members))
 
 
 def test_without_a_delay_the_first_member_is_a_group_at_once():
     stage = Stage(GroupLimits(initial_rebalance_delay_ms=0))
 
-    assert 1 == stage.join("a", version=3).answer.generation
+    assert 1 == stage.join("a", version=3).response.generation
     assert stage.join("b", version=3).waits
 
 
@@ -199,7 +199,7 @@ def test_a_protocol_named_twice_counts_once(stage):
     b = stage.join("b", version=3, protocols=("range",))
     stage.pass_time(6)
 
-    assert ("range", "range") == (a.answer.protocol_name, b.answer.protocol_name)
+    assert ("range", "range") == (a.response.protocol_name, b.response.protocol_name)
 
 
 def test_the_protocol_with_most_votes_among_those_all_support_is_chosen(stage):
@@ -208,7 +208,7 @@ def test_the_protocol_with_most_votes_among_those_all_support_is_chosen(stage):
     stage.join("c", version=3, protocols=("sticky", "range"))
     stage.pass_time(6)
 
-    assert "sticky" == a.answer.protocol_name
+    assert "sticky" == a.response.protocol_name
 
 
 def test_a_join_with_an_unknown_member_id_is_refused(stage):
@@ -222,7 +222,7 @@ def test_a_full_group_refuses_new_members_but_lets_static_ones_return():
     stage = Stage(GroupLimits(size_max=2))
     stage.settle_static("a", "b")
 
-    assert (FULL, "") == (stage.join("c").error, stage.join("c").answer.member_id)
+    assert (FULL, "") == (stage.join("c").error, stage.join("c").response.member_id)
     assert FULL == stage.join("c", version=3).error
     assert FULL == stage.join("c", instance="C").error
     assert NONE == stage.join("a", "", instance="A").error
@@ -238,7 +238,7 @@ def test_in_a_group_above_its_limit_the_first_to_rejoin_stay():
 
     assert (GroupState.PREPARING, REBALANCING) == (stage.state, stage.beat("a"))
     b, c = stage.join("b"), stage.join("c")
-    assert (FULL, "") == (stage.join("a").error, stage.join("a").answer.member_id)
+    assert (FULL, "") == (stage.join("a").error, stage.join("a").response.member_id)
     assert (NONE, NONE) == (b.error, c.error), "nobody is missing now"
     assert ["b", "c"] == stage.members()
 
@@ -251,7 +251,7 @@ def test_an_unchanged_member_that_rejoins_gets_the_current_generation(stage):
 
     again = stage.join("b")
 
-    assert (NONE, 1, ()) == (again.error, again.answer.generation, again.answer.members)
+    assert (NONE, 1, ()) == (again.error, again.response.generation, again.response.members)
     assert GroupState.STABLE is stage.state
 
 
@@ -263,7 +263,7 @@ def test_a_rejoin_with_changed_protocols_or_by_the_leader_starts_a_rebalance(sta
     assert (True, GroupState.PREPARING) == (again.waits, stage.state)
     other = stage.join("b" if who == "a" else "a")
 
-    assert [2, 2] == [again.answer.generation, other.answer.generation]
+    assert [2, 2] == [again.response.generation, other.response.generation]
     assert GroupState.COMPLETING is stage.state
 
 
@@ -271,7 +271,7 @@ def test_a_rejoin_before_the_assignment_gets_the_same_answer_again(stage):
     a, b = stage.join("a", version=3), stage.join("b", version=3)
     stage.pass_time(6)
 
-    assert (a.answer, b.answer) == (stage.join("a").answer, stage.join("b").answer)
+    assert (a.response, b.response) == (stage.join("a").response, stage.join("b").response)
     assert GroupState.COMPLETING is stage.state
 
 
@@ -293,7 +293,7 @@ def test_a_second_join_of_a_member_answers_its_first(stage):
 
     assert (REBALANCING, True) == (earlier.error, later.waits)
     stage.join("b")
-    assert 2 == later.answer.generation
+    assert 2 == later.response.generation
 
 
 # -- who does not come
@@ -308,7 +308,7 @@ def test_members_that_do_not_rejoin_in_time_are_removed(stage):
     stage.pass_time(0.2)
 
     assert (["b", "c"], UNKNOWN) == (stage.members(), stage.beat("a"))
-    assert stage.ids["b"] == b.answer.leader
+    assert stage.ids["b"] == b.response.leader
 
 
 def test_a_rebalance_waits_for_the_longest_rebalance_timeout(stage):
@@ -321,7 +321,7 @@ def test_a_rebalance_waits_for_the_longest_rebalance_timeout(stage):
     stage.pass_time(29, beating="b")
     assert again.waits
     stage.pass_time(2, beating="b")
-    assert 2 == again.answer.generation
+    assert 2 == again.response.generation
 
 
 def test_a_new_member_whose_join_waits_too_long_is_removed(stage):
@@ -332,7 +332,7 @@ def test_a_new_member_whose_join_waits_too_long_is_removed(stage):
     assert b.waits
     stage.pass_time(2, beating="a")
 
-    assert (UNKNOWN, "") == (b.error, b.answer.member_id)
+    assert (UNKNOWN, "") == (b.error, b.response.member_id)
     assert ["a"] == stage.members()
 
 
@@ -370,6 +370,6 @@ def test_a_negative_rebalance_timeout_counts_as_zero():
     a = stage.join("a", version=3, rebalance_ms=-(2**31))
     stage.pass_time(0.1)
 
-    assert (1, GroupState.EMPTY) == (a.answer.generation, stage.state), (
+    assert (1, GroupState.EMPTY) == (a.response.generation, stage.state), (
         "nobody had time to ask for an assignment"
     )

@@ -51,7 +51,7 @@ def test_a_member_without_heartbeats_is_removed_when_its_session_ends(stage):
 
     assert (["b"], GroupState.PREPARING, REBALANCING) == (stage.members(), stage.state, stage.beat("b"))
     b = stage.join("b")
-    assert ("b#2", ("b#2",)) == (b.answer.leader, tuple(member[0] for member in b.answer.members))
+    assert ("b#2", ("b#2",)) == (b.response.leader, tuple(member[0] for member in b.response.members))
 
 
 def test_a_session_in_a_small_group_ends_punctually_also_where_a_heartbeat_moved_it(stage):
@@ -122,10 +122,14 @@ def test_a_restarted_static_member_gets_a_new_id_without_a_rebalance(stage):
     old = stage.ids["b"]
     again = stage.join("b", "", instance="B")
 
-    assert (NONE, "B#3", "A#1") == (again.error, again.answer.member_id, again.answer.leader)
-    assert 1 == again.answer.generation
-    assert (GroupState.STABLE, False, ()) == (stage.state, again.answer.skip_assignment, again.answer.members)
-    assert (NONE, b"b") == (stage.sync("b", instance="B").error, stage.sync("b").answer.assignment)
+    assert (NONE, "B#3", "A#1") == (again.error, again.response.member_id, again.response.leader)
+    assert 1 == again.response.generation
+    assert (GroupState.STABLE, False, ()) == (
+        stage.state,
+        again.response.skip_assignment,
+        again.response.members,
+    )
+    assert (NONE, b"b") == (stage.sync("b", instance="B").error, stage.sync("b").response.assignment)
     stage.ids["old"] = old
     assert [FENCED, UNKNOWN, NONE] == [
         stage.beat("old", instance="B"),
@@ -140,8 +144,12 @@ def test_a_restarted_static_leader_is_told_to_skip_the_assignment(stage):
     stage.settle_static("a", "b")
     again = stage.join("a", "", instance="A")
 
-    assert (True, "A#3", "A#3") == (again.answer.skip_assignment, again.answer.leader, again.answer.member_id)
-    assert {"A#3", "B#2"} == {member[0] for member in again.answer.members}
+    assert (True, "A#3", "A#3") == (
+        again.response.skip_assignment,
+        again.response.leader,
+        again.response.member_id,
+    )
+    assert {"A#3", "B#2"} == {member[0] for member in again.response.members}
 
 
 def test_an_older_static_leader_that_restarts_sees_its_old_id_as_the_leader(stage):
@@ -149,10 +157,10 @@ def test_an_older_static_leader_that_restarts_sees_its_old_id_as_the_leader(stag
     again = stage.join("a", "", instance="A", version=8)
 
     assert (False, "A#1", "A#3", ()) == (
-        again.answer.skip_assignment,
-        again.answer.leader,
-        again.answer.member_id,
-        again.answer.members,
+        again.response.skip_assignment,
+        again.response.leader,
+        again.response.member_id,
+        again.response.members,
     )
     assert GroupState.STABLE is stage.state
 
@@ -164,7 +172,7 @@ def test_a_restarted_static_member_is_answered_once_its_new_id_is_written(stage)
     assert again.waits
     stage.committed()
 
-    assert (NONE, "B#3") == (again.error, again.answer.member_id)
+    assert (NONE, "B#3") == (again.error, again.response.member_id)
     assert "B#3" in [member.member_id for member in stage.written[-1].record.members]
 
 
@@ -174,7 +182,7 @@ def test_a_static_member_keeps_its_old_id_if_the_new_one_cannot_be_written(stage
     again = stage.join("b", "", instance="B", metadata=b"news", session_ms=20_000)
     stage.committed(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-    assert (ErrorCode.NOT_COORDINATOR, "") == (again.error, again.answer.member_id)
+    assert (ErrorCode.NOT_COORDINATOR, "") == (again.error, again.response.member_id)
     assert (GroupState.STABLE, NONE) == (stage.state, stage.beat("b", instance="B")), "ids holds the old one"
     assert [b"", b""] == [member.metadata for member in stage.group.described().members]
 
@@ -210,7 +218,7 @@ def test_a_rebalance_answers_a_static_member_whose_new_id_is_being_written(stage
     again = stage.join("b", "", instance="B")
     c = stage.join("c", version=3)
     a = stage.join("a", instance="A")
-    assert [2, 2, 2] == [asked.answer.generation for asked in (a, again, c)]
+    assert [2, 2, 2] == [asked.response.generation for asked in (a, again, c)]
     stage.committed(ErrorCode.REQUEST_TIMED_OUT)
 
     assert NONE == stage.beat("b", instance="B")
@@ -222,13 +230,13 @@ def test_a_static_member_that_restarts_twice_fences_its_first_join(stage):
     first = stage.join("b", "", instance="B")
     first_write = stage.written[-1].token
     second = stage.join("b", "", instance="B")
-    assert (FENCED, "B#3") == (first.error, first.answer.member_id)
+    assert (FENCED, "B#3") == (first.error, first.response.member_id)
 
     stage.commits = True
     stage.committed()
     assert (NONE, "B#4", True) == (
         second.error,
-        second.answer.member_id,
+        second.response.member_id,
         first_write < stage.written[-1].token,
     )
 
@@ -239,7 +247,7 @@ def test_a_static_member_that_returns_without_the_chosen_protocol_starts_a_rebal
     assert (True, GroupState.PREPARING) == (again.waits, stage.state)
     stage.join("a", instance="A", protocols=("range", "sticky"))
 
-    assert "sticky" == again.answer.protocol_name
+    assert "sticky" == again.response.protocol_name
 
 
 def test_a_static_member_that_returns_before_the_assignment_starts_a_rebalance(stage):
@@ -260,7 +268,7 @@ def test_a_static_member_that_restarts_during_a_rebalance_keeps_its_place(stage)
     assert (FENCED, True) == (first.error, second.waits)
     stage.join("a", "", instance="A")
 
-    assert (2, ["a", "b", "c"]) == (second.answer.generation, stage.members())
+    assert (2, ["a", "b", "c"]) == (second.response.generation, stage.members())
 
 
 def test_a_static_member_that_is_away_keeps_its_place_until_its_session_ends(stage):
@@ -268,12 +276,12 @@ def test_a_static_member_that_is_away_keeps_its_place_until_its_session_ends(sta
     again = stage.join("b", instance="B", metadata=b"news", rebalance_ms=8_000, session_ms=20_000)
     stage.pass_time(8.1)
 
-    assert (2, "B#2") == (again.answer.generation, again.answer.leader), "who is here leads"
-    assert {"A#1", "B#2"} == {member[0] for member in again.answer.members}
+    assert (2, "B#2") == (again.response.generation, again.response.leader), "who is here leads"
+    assert {"A#1", "B#2"} == {member[0] for member in again.response.members}
     stage.sync("b", {"a": b"kept", "b": b"B"})
     back = stage.join("a", "", instance="A", rebalance_ms=8_000, session_ms=20_000)
-    assert (2, "B#2") == (back.answer.generation, back.answer.leader)
-    assert b"kept" == stage.sync("a").answer.assignment
+    assert (2, "B#2") == (back.response.generation, back.response.leader)
+    assert b"kept" == stage.sync("a").response.assignment
     stage.pass_time(9, beating="ab")
     assert GroupState.STABLE is stage.state, "it asked for its assignment under its new id"
 
@@ -312,9 +320,9 @@ def test_each_member_named_in_a_leave_request_gets_its_own_result(stage):
 
     assert NONE == left.error
     assert [NONE, FENCED, NONE, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN] == [
-        error for _, _, error in left.answer.members
+        error for _, _, error in left.response.members
     ]
-    assert [(who.member_id, who.instance_id) for who in leavers] == [m[:2] for m in left.answer.members]
+    assert [(who.member_id, who.instance_id) for who in leavers] == [m[:2] for m in left.response.members]
     assert GroupState.EMPTY is stage.state
 
 
@@ -323,7 +331,7 @@ def test_a_member_that_leaves_starts_a_rebalance(stage):
     stage.leave("a", "c")
 
     assert (REBALANCING, ["b"], UNKNOWN) == (stage.beat("b"), stage.members(), stage.beat("a"))
-    assert (2, "b#2") == (stage.join("b").answer.generation, stage.join("b").answer.leader)
+    assert (2, "b#2") == (stage.join("b").response.generation, stage.join("b").response.leader)
 
 
 def test_a_rebalance_completes_when_the_last_missing_member_leaves(stage):
@@ -332,7 +340,7 @@ def test_a_rebalance_completes_when_the_last_missing_member_leaves(stage):
     assert a.waits
     stage.leave("b")
 
-    assert 2 == a.answer.generation
+    assert 2 == a.response.generation
 
 
 def test_the_waiting_join_of_a_member_that_leaves_is_answered(stage):
@@ -340,15 +348,15 @@ def test_the_waiting_join_of_a_member_that_leaves_is_answered(stage):
     b = stage.join("b", metadata=b"news")
     stage.leave("b")
 
-    assert (UNKNOWN, "") == (b.error, b.answer.member_id)
+    assert (UNKNOWN, "") == (b.error, b.response.member_id)
 
 
 def test_a_leave_by_an_unknown_member_changes_nothing(stage):
     stage.settle("a")
-    assert [UNKNOWN] == [error for *_, error in stage.leave("stranger").answer.members]
+    assert [UNKNOWN] == [error for *_, error in stage.leave("stranger").response.members]
     assert (NONE, ()) == (
         stage.ask(Leave(Asked("x"), ())).error,
-        stage.ask(Leave(Asked("x"), ())).answer.members,
+        stage.ask(Leave(Asked("x"), ())).response.members,
     )
 
     assert GroupState.STABLE is stage.state

@@ -17,7 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from kbroker.errors import ErrorCode
 from kbroker.groups.classic.group import GroupState
 from kbroker.groups.classic.members import NOBODY
-from kbroker.groups.events import Answer, JoinResult, Leave, LeavingMember, Tick, Written
+from kbroker.groups.events import GroupResponse, JoinResult, Leave, LeavingMember, Tick, Written
 from kbroker.groups.limits import SESSION_GRAIN_S_MAX, GroupLimits
 from tests.support.group_stage import Asked, Stage
 from tests.support.long import more_examples
@@ -49,16 +49,16 @@ class WatchedStage(Stage):
         self.waiting.append(event.to)
         return super().ask(event)
 
-    def answered(self, asked: Asked, answer: Answer) -> None:
-        super().answered(asked, answer)
+    def on_response(self, asked: Asked, response: GroupResponse) -> None:
+        super().on_response(asked, response)
         self.waiting.remove(asked)
-        if isinstance(answer, JoinResult) and answer.error is NONE:
-            assert answer.generation <= self.group.generation
-            assert answer.leader, "each generation has a leader"
-            if answer.members:
+        if isinstance(response, JoinResult) and response.error is NONE:
+            assert response.generation <= self.group.generation
+            assert response.leader, "each generation has a leader"
+            if response.members:
                 self.told = (
-                    answer.generation,
-                    {instance or member_id for member_id, instance, _ in answer.members},
+                    response.generation,
+                    {instance or member_id for member_id, instance, _ in response.members},
                 )
 
 
@@ -243,7 +243,7 @@ class Groups(RuleBasedStateMachine):
         assert not members or roster.select_protocol() in {p.name for p in members[0].protocols}
 
     @invariant()
-    def all_who_are_not_answered_wait_in_a_members_name(self) -> None:
+    def all_without_a_response_wait_in_a_members_name(self) -> None:
         members = self.stage.group._roster.members.values()
         waiting = [to for m in members for to in (m.join_to, m.sync_to) if to is not NOBODY]
         assert sorted(map(id, self.stage.waiting)) == sorted(map(id, waiting))
@@ -348,16 +348,16 @@ class Consumer:
         assert self.joining is not None
         if self.joining.waits:
             return
-        answer, self.joining = self.joining.answer, None
-        if answer.error in (
+        response, self.joining = self.joining.response, None
+        if response.error in (
             ErrorCode.UNKNOWN_MEMBER_ID,
             ErrorCode.FENCED_INSTANCE_ID,
             ErrorCode.GROUP_MAX_SIZE_REACHED,
         ):
             self.stage.ids.pop(self.who, None)
-        elif answer.error is NONE:
-            self.generation = answer.generation
-            given = {member_id: b"mine" for member_id, _, _ in answer.members}
+        elif response.error is NONE:
+            self.generation = response.generation
+            given = {member_id: b"mine" for member_id, _, _ in response.members}
             instance = instance_of(self.who)
             self.syncing = self.stage.sync(self.who, given, generation=self.generation, instance=instance)
 
@@ -365,10 +365,10 @@ class Consumer:
         assert self.syncing is not None
         if self.syncing.waits:
             return
-        answer, self.syncing = self.syncing.answer, None
-        if answer.error is not NONE:
+        response, self.syncing = self.syncing.response, None
+        if response.error is not NONE:
             self.generation = None
-            if answer.error is not ErrorCode.REBALANCE_IN_PROGRESS:
+            if response.error is not ErrorCode.REBALANCE_IN_PROGRESS:
                 self.stage.ids.pop(self.who, None)
 
 

@@ -66,9 +66,9 @@ def test_null_owned_partitions_do_not_acknowledge_a_revocation(house):
 def lose_response(member, **fields):
     """Send a heartbeat whose response never reaches the member, and return that response."""
     known = member.epoch, member.assignment
-    answer = member.beat(**fields)
+    response = member.beat(**fields)
     member.epoch, member.assignment = known
-    return answer
+    return response
 
 
 @pytest.mark.parametrize("restart", [False, True])
@@ -159,11 +159,11 @@ def test_a_member_that_leaves_without_acknowledging_its_assignment_is_forgotten(
 
 def test_a_member_that_waits_for_partitions_is_told_a_short_interval(house):
     a, b = Consumer(house, "a").join(), Consumer(house, "b").join()
-    assert WAITING_INTERVAL_MS == b.answers[-1].interval_ms
+    assert WAITING_INTERVAL_MS == b.responses[-1].interval_ms
 
     converge(a, b)
 
-    assert 5000 == b.answers[-1].interval_ms
+    assert 5000 == b.responses[-1].interval_ms
 
 
 def test_a_steady_heartbeat_writes_nothing_and_is_answered_at_once(house):
@@ -172,7 +172,7 @@ def test_a_steady_heartbeat_writes_nothing_and_is_answered_at_once(house):
 
     a.send()
 
-    assert (2, None) == (len(a.answers), a.answers[-1].assignment)
+    assert (2, None) == (len(a.responses), a.responses[-1].assignment)
     house.settle()
     assert written == len(house.log_of("g"))
 
@@ -182,7 +182,7 @@ def test_two_heartbeats_in_one_turn_do_not_share_a_partition_and_wait_for_the_di
 
     for member in (a, b):
         member.send(**member.join_fields())
-    assert [] == a.answers + b.answers
+    assert [] == a.responses + b.responses
 
     house.settle()
     assert ([0, 1, 2, 3, 4, 5], []) == (a.partitions, b.partitions)
@@ -216,7 +216,7 @@ def test_a_groups_override_stays_within_bounds_that_have_changed(house):
 
     again = house.again(**{"group.consumer.max.heartbeat.interval.ms": "9000"})
 
-    assert 9000 == Consumer(again, "a").join().answers[0].interval_ms
+    assert 9000 == Consumer(again, "a").join().responses[0].interval_ms
 
 
 def test_a_member_that_does_not_give_up_partitions_is_removed_after_its_rebalance_timeout(house, caplog):
@@ -308,9 +308,9 @@ def test_a_subscription_that_fits_no_batch_is_refused_and_leaves_the_group_alone
     house = consumer_house(topic={"max.message.bytes": "4000"})
     a = Consumer(house, "a").join()
 
-    answer = a.beat(topics=frozenset(f"topic-{number}" for number in range(1000)))
+    response = a.beat(topics=frozenset(f"topic-{number}" for number in range(1000)))
 
-    assert (E.INVALID_REQUEST, True) == (answer.error, "Subscribe with a pattern" in answer.message)
+    assert (E.INVALID_REQUEST, True) == (response.error, "Subscribe with a pattern" in response.message)
     assert (2, 6) == (a.beat().epoch, len(a.partitions))
 
 

@@ -131,12 +131,12 @@ class Reader(Consumer):
         else:
             self.send(owned=owned)
 
-    def _take(self, answer):
-        self.waits, self.in_doubt, self.loses = False, self.loses or bool(answer.error), False
-        if answer.error in (E.FENCED_MEMBER_EPOCH, E.UNKNOWN_MEMBER_ID, E.GROUP_ID_NOT_FOUND):
+    def _take(self, response):
+        self.waits, self.in_doubt, self.loses = False, self.loses or bool(response.error), False
+        if response.error in (E.FENCED_MEMBER_EPOCH, E.UNKNOWN_MEMBER_ID, E.GROUP_ID_NOT_FOUND):
             self.reading, self.assignment, self.epoch = set(), {}, 0
         elif not self.in_doubt:
-            super()._take(answer)
+            super()._take(response)
             self.reading |= set(self.partitions)
 
 

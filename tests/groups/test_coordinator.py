@@ -111,13 +111,13 @@ def test_partitions_are_opened_when_a_group_needs_them():
 
 
 def test_a_commit_is_answered_and_seen_once_it_is_on_the_disk(house):
-    answers = house.commit("g", {T: 5}, settle=False)
+    responses = house.commit("g", {T: 5}, settle=False)
     house.broker.turn.run()
-    assert ([], {}) == (answers, house.committed("g"))
+    assert ([], {}) == (responses, house.committed("g"))
 
     house.settle()
 
-    assert ([ErrorCode.NONE], {T: 5}) == (answers, house.committed("g"))
+    assert ([ErrorCode.NONE], {T: 5}) == (responses, house.committed("g"))
 
 
 def test_commits_of_a_turn_are_one_batch(house):
@@ -314,18 +314,18 @@ def test_offset_delete_of_an_unknown_group_is_refused(house):
 
 
 def test_members_of_an_unknown_group_are_unknown(house):
-    answers: list[object] = []
+    responses: list[object] = []
 
-    house.groups.handle("g", Heartbeat(answers.append, 1, "m", None))
-    house.groups.handle("g", Sync(answers.append, 1, "m", None, None, None, ()))
-    house.groups.handle("g", Leave(answers.append, (LeavingMember("m", None), LeavingMember("", "i"))))
+    house.groups.handle("g", Heartbeat(responses.append, 1, "m", None))
+    house.groups.handle("g", Sync(responses.append, 1, "m", None, None, None, ()))
+    house.groups.handle("g", Leave(responses.append, (LeavingMember("m", None), LeavingMember("", "i"))))
     unknown = ErrorCode.UNKNOWN_MEMBER_ID
 
     assert [
         HeartbeatResult(unknown),
         SyncResult(unknown),
         LeaveResult(ErrorCode.NONE, (("m", None, unknown), ("", "i", unknown))),
-    ] == answers
+    ] == responses
     assert unknown == house.join("g", "m")[0].error
     assert (ErrorCode.NONE, []) == house.listed()
 
@@ -364,10 +364,10 @@ def test_members_go_on_after_a_restart(house):
     joined = house.stable("g", "t")
 
     again = house.again()
-    answers: list[object] = []
-    again.groups.handle("g", Heartbeat(answers.append, joined.generation, joined.member_id, None))
+    responses: list[object] = []
+    again.groups.handle("g", Heartbeat(responses.append, joined.generation, joined.member_id, None))
 
-    assert [HeartbeatResult(ErrorCode.NONE)] == answers
+    assert [HeartbeatResult(ErrorCode.NONE)] == responses
     described = again.groups.describe("g")
     assert ("Stable", "range") == (described.state, described.protocol_name)
     assert [(joined.member_id, b"mine")] == [(each.member_id, each.assignment) for each in described.members]
@@ -487,7 +487,7 @@ def test_a_group_whose_deletion_fails_is_still_there(house):
 
 def test_a_commit_under_way_outlives_a_deletion_that_fails_though_there_is_a_new_group(house):
     house.commit("g", {T: 5})
-    answers = house.commit("g", {("t", 1): 6}, settle=False)
+    responses = house.commit("g", {("t", 1): 6}, settle=False)
     house.broker.turn.run()
     house.disk.fail = lambda what, path: errno.ENOSPC if what == "append" else None
     deleted: list[dict[str, ErrorCode]] = []
@@ -496,7 +496,7 @@ def test_a_commit_under_way_outlives_a_deletion_that_fails_though_there_is_a_new
     house.settle()
 
     assert [{"g": ErrorCode.NOT_COORDINATOR}] == deleted
-    assert 1 == len(answers)
+    assert 1 == len(responses)
     assert {T: 5, ("t", 1): 6} == house.committed("g") == house.again().committed("g")
 
 
@@ -622,13 +622,13 @@ def test_one_step_of_expiry_checks_fewer_groups_if_they_have_many_offsets(monkey
 
 
 def test_a_group_with_thousands_of_commits_under_way_knows_them_all(house):
-    answers = [house.commit("g", {("t", number): 5}, settle=False) for number in range(1000)]
+    responses = [house.commit("g", {("t", number): 5}, settle=False) for number in range(1000)]
     [hosted] = house.groups.hosted_groups()
     assert 1000 == len(hosted.offsets.partitions(lambda topic: True))
 
     house.settle()
 
-    assert [[ErrorCode.NONE]] * 1000 == answers
+    assert [[ErrorCode.NONE]] * 1000 == responses
     assert (False, 1000) == (hosted.offsets.has_pending_commits, len(house.committed("g")))
 
 

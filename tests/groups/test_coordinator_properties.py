@@ -129,7 +129,7 @@ def test_answered_commits_and_generations_survive_a_power_cut_anywhere(seed, kee
         house = begin(disk=MemoryDisk(seed=seed * 1000 + cut))
         house.disk.crash_at = house.disk.operations + cut
         sent: dict[tuple[str, int], list[int]] = {}
-        answered: dict[tuple[str, int], int] = {}
+        acknowledged: dict[tuple[str, int], int] = {}
         generation = None
         try:
             joined = house.stable("members", "t")
@@ -138,7 +138,7 @@ def test_answered_commits_and_generations_survive_a_power_cut_anywhere(seed, kee
                 group, partition = rng.choice(GROUPS), rng.randrange(PARTITIONS)
                 sent.setdefault((group, partition), []).append(number)
                 if house.commit(group, {("t", partition): number}) == [ErrorCode.NONE]:
-                    answered[group, partition] = number
+                    acknowledged[group, partition] = number
         except Crashed:
             cuts += 1
         else:
@@ -148,7 +148,7 @@ def test_answered_commits_and_generations_survive_a_power_cut_anywhere(seed, kee
 
         for (group, partition), numbers in sent.items():
             found = again.committed(group).get(("t", partition), -1)
-            least = answered.get((group, partition), -1)
+            least = acknowledged.get((group, partition), -1)
             assert found in [-1, *numbers], (cut, group, partition)
             assert found >= least, (cut, group, partition)
         if generation is not None:
@@ -179,7 +179,7 @@ class Chaos:
 
     def step(self, number):
         house, rng = self.house, self.rng
-        group, answers = rng.choice(GROUPS), []
+        group, responses = rng.choice(GROUPS), []
         match rng.choices(
             ["commit", "delete", "forget", "join", "sync", "disk", "time", "write", "settle"],
             [50, 6, 6, 8, 8, 5, 6, 6, 4],
@@ -188,19 +188,19 @@ class Chaos:
                 offsets = {("t", at): number for at in rng.sample(range(30), rng.choice([1, 2, 25]))}
                 self.asked.append((group, offsets, house.commit(group, offsets, settle=False)))
             case "delete":
-                house.groups.delete([group], answers.append)
-                self.asked.append((group, None, answers))
+                house.groups.delete([group], responses.append)
+                self.asked.append((group, None, responses))
             case "forget":
                 every = tuple(("t", at) for at in range(30))
-                house.groups.delete_offsets(group, DeleteOffsets(answers.append, every))
-                self.asked.append((group, None, answers))
+                house.groups.delete_offsets(group, DeleteOffsets(responses.append, every))
+                self.asked.append((group, None, responses))
             case "join":
                 instance = rng.choice([None, "i", "j"])
                 protocols = (Protocol("range", b""),)
                 house.groups.handle(
                     "members",
                     Join(
-                        answers.append,
+                        responses.append,
                         "",
                         instance,
                         "c",
@@ -213,7 +213,7 @@ class Chaos:
                         False,
                     ),
                 )
-                self.asked.append(("members", {}, answers))
+                self.asked.append(("members", {}, responses))
             case "sync":
                 self._sync()
             case "disk":
@@ -229,11 +229,11 @@ class Chaos:
     def _sync(self):
         joined = [a[0] for group, _, a in self.asked if group == "members" and a and hasattr(a[0], "leader")]
         for each in joined:
-            answers = []
+            responses = []
             parts = ((each.member_id, b"x"),)
-            sync = Sync(answers.append, each.generation, each.member_id, None, None, None, parts)
+            sync = Sync(responses.append, each.generation, each.member_id, None, None, None, parts)
             self.house.groups.handle("members", sync)
-            self.asked.append(("members", {}, answers))
+            self.asked.append(("members", {}, responses))
 
     def calm(self):
         """The disk is well again, and everybody who waits has had the time to be answered."""
@@ -245,11 +245,11 @@ class Chaos:
     def least(self, group):
         """Offsets that must be there: the last that were answered, unless something may have taken them away since."""
         found = {}
-        for asked, offsets, answers in self.asked:
+        for asked, offsets, responses in self.asked:
             if asked == group:
                 if offsets is None:
                     found = {}
-                elif answers == [ErrorCode.NONE]:
+                elif responses == [ErrorCode.NONE]:
                     found.update(offsets)
         return found
 
@@ -261,7 +261,7 @@ def test_after_failed_writes_memory_equals_what_a_restart_reads(seed):
         chaos.step(number)
     chaos.calm()
 
-    assert {1} == {len(answers) for _, _, answers in chaos.asked}, "each is answered once"
+    assert {1} == {len(responses) for _, _, responses in chaos.asked}, "each is answered once"
     there = {group: chaos.house.committed(group) for group in GROUPS}
     for group in GROUPS:
         assert all(there[group].get(at, -1) >= offset for at, offset in chaos.least(group).items())

@@ -36,13 +36,13 @@ def house(monkeypatch) -> GroupBroker:
     return GroupBroker(settings={"group.initial.rebalance.delay.ms": "1000"})
 
 
-def gather(house: GroupBroker, answers: list, members: int = MEMBERS) -> None:
+def gather(house: GroupBroker, responses: list, members: int = MEMBERS) -> None:
     """A generation of so many, of which the first slice has been answered."""
     for number in range(members):
         house.groups.handle(
             "g",
             Join(
-                answers.append,
+                responses.append,
                 "",
                 None,
                 f"c{number}",
@@ -55,54 +55,54 @@ def gather(house: GroupBroker, answers: list, members: int = MEMBERS) -> None:
                 False,
             ),
         )
-    while not answers:
+    while not responses:
         house.clock.advance(1000)
 
 
 def sync(house: GroupBroker, joined: list[JoinResult]) -> list[SyncResult]:
     """All ask for their assignments, the leader last."""
-    answers: list[SyncResult] = []
+    responses: list[SyncResult] = []
     given = tuple((each.member_id, each.member_id.encode()) for each in joined)
     for each in sorted(joined, key=lambda each: each.member_id == each.leader):
         leads = each.member_id == each.leader
         house.groups.handle(
             "g",
-            Sync(answers.append, each.generation, each.member_id, None, None, None, given if leads else ()),
+            Sync(responses.append, each.generation, each.member_id, None, None, None, given if leads else ()),
         )
-    return answers
+    return responses
 
 
 def test_members_of_a_generation_are_answered_slice_by_slice(house):
-    answers: list[JoinResult] = []
-    gather(house, answers)
+    responses: list[JoinResult] = []
+    gather(house, responses)
 
-    seen = [len(answers)]
-    while len(answers) < MEMBERS:
+    seen = [len(responses)]
+    while len(responses) < MEMBERS:
         house.clock.advance(0)
-        seen.append(len(answers))
+        seen.append(len(responses))
 
     assert [10, 20, 30, 40, 45] == seen
-    assert {(ErrorCode.NONE, 1)} == {(each.error, each.generation) for each in answers}
-    assert [MEMBERS] == [len(each.members) for each in answers if each.members]
+    assert {(ErrorCode.NONE, 1)} == {(each.error, each.generation) for each in responses}
+    assert [MEMBERS] == [len(each.members) for each in responses if each.members]
 
 
 def test_a_request_during_many_answers_is_answered_after_them(house):
-    answers: list = []
-    gather(house, answers)
+    responses: list = []
+    gather(house, responses)
 
-    house.groups.handle("g", Leave(answers.append, (LeavingMember(answers[0].member_id, None),)))
+    house.groups.handle("g", Leave(responses.append, (LeavingMember(responses[0].member_id, None),)))
     house.settle()
 
-    assert [JoinResult] * MEMBERS + [LeaveResult] == [type(each) for each in answers]
+    assert [JoinResult] * MEMBERS + [LeaveResult] == [type(each) for each in responses]
 
 
 def test_a_heartbeat_of_a_member_that_is_answered_already_is_served(house):
-    answers: list[JoinResult] = []
-    gather(house, answers)
+    responses: list[JoinResult] = []
+    gather(house, responses)
     house.settle()
     beats: list[HeartbeatResult] = []
 
-    house.groups.handle("g", Heartbeat(beats.append, 1, answers[0].member_id, None))
+    house.groups.handle("g", Heartbeat(beats.append, 1, responses[0].member_id, None))
 
     assert [HeartbeatResult(ErrorCode.NONE)] == beats
 
@@ -112,17 +112,17 @@ def test_a_large_group_is_written_and_assigned_slice_by_slice(house):
     gather(house, joined)
     house.settle()
 
-    answers = sync(house, joined)
+    responses = sync(house, joined)
     slices = 0
-    while not answers:
+    while not responses:
         house.broker.settle()
         house.clock.advance(0)
         slices += 1
     house.settle()
 
     assert 5 <= slices  # that many to make the record, then all is there at once but the answers
-    assert MEMBERS == len(answers)
-    assert {each.member_id.encode() for each in joined} == {each.assignment for each in answers}
+    assert MEMBERS == len(responses)
+    assert {each.member_id.encode() for each in joined} == {each.assignment for each in responses}
     described = house.groups.describe("g")
     assert "Stable" == described.state
     assert described == house.again().groups.describe("g")
@@ -144,13 +144,13 @@ def test_the_deletion_of_a_group_follows_its_pending_records_in_the_log(house):
 
 
 def test_members_that_wait_for_their_slice_are_answered_at_a_stop(house):
-    answers: list[JoinResult] = []
-    gather(house, answers)
-    assert SLICE == len(answers)
+    responses: list[JoinResult] = []
+    gather(house, responses)
+    assert SLICE == len(responses)
 
     house.groups.stop()
 
-    assert [1] * MEMBERS == [each.generation for each in answers]
+    assert [1] * MEMBERS == [each.generation for each in responses]
 
 
 # -- a topic that many groups have read
@@ -267,16 +267,16 @@ def kept(house: GroupBroker) -> list[tuple[str, int]]:
 
 
 def forget(house: GroupBroker, where: list[tuple[str, int]]) -> list[DeleteOffsetsResult]:
-    answers: list[DeleteOffsetsResult] = []
-    house.groups.delete_offsets("g", DeleteOffsets(answers.append, tuple(where)))
-    return answers
+    responses: list[DeleteOffsetsResult] = []
+    house.groups.delete_offsets("g", DeleteOffsets(responses.append, tuple(where)))
+    return responses
 
 
 def test_a_large_offset_delete_is_done_slice_by_slice(house):
     where = kept(house)
     before = house.partitions.get("__consumer_offsets", 0).log.end
 
-    answers = forget(house, [*where, ("v", 0)])
+    responses = forget(house, [*where, ("v", 0)])
     ends = []
     for _ in range(4):
         house.broker.settle()
@@ -284,13 +284,13 @@ def test_a_large_offset_delete_is_done_slice_by_slice(house):
         house.clock.advance(0)
 
     assert [10, 20, 30, 30] == ends
-    assert [DeleteOffsetsResult(ErrorCode.NONE, (ErrorCode.NONE,) * 31)] == answers
+    assert [DeleteOffsetsResult(ErrorCode.NONE, (ErrorCode.NONE,) * 31)] == responses
     assert {} == house.committed("g") == house.again().committed("g")
 
 
 def test_an_offset_delete_spares_topics_subscribed_to_meanwhile(house):
     where = kept(house)
-    answers = forget(house, where)
+    responses = forget(house, where)
 
     joined: list[JoinResult] = []
     house.groups.handle(
@@ -312,19 +312,19 @@ def test_an_offset_delete_spares_topics_subscribed_to_meanwhile(house):
     house.clock.advance(1000)
     house.settle()
 
-    refused = [error is ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC for error in answers[0].partitions]
+    refused = [error is ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC for error in responses[0].partitions]
     assert [False] * 10 == refused[:10]
     assert [not gone for gone in refused] == [each not in house.committed("g") for each in where]
     assert house.committed("g") == house.again().committed("g")
 
 
 def test_an_offset_delete_ends_when_its_group_is_deleted(house):
-    answers = forget(house, kept(house))
+    responses = forget(house, kept(house))
 
     assert {"g": ErrorCode.NONE} == house.delete("g")
     house.settle()
 
-    assert [DeleteOffsetsResult(ErrorCode.NOT_COORDINATOR)] == answers
+    assert [DeleteOffsetsResult(ErrorCode.NOT_COORDINATOR)] == responses
 
 
 # -- a commit of very many offsets
@@ -335,7 +335,7 @@ def commit(house: GroupBroker, value: int, count: int = 45) -> list[ErrorCode]:
 
 
 def test_records_of_a_large_commit_are_made_slice_by_slice(house):
-    answers = commit(house, 5)
+    responses = commit(house, 5)
 
     slices = 1
     while not house.log_of("g"):
@@ -345,13 +345,13 @@ def test_records_of_a_large_commit_are_made_slice_by_slice(house):
     house.settle()
 
     assert 6 == slices  # and the turn in which they are written
-    assert [ErrorCode.NONE] == answers
+    assert [ErrorCode.NONE] == responses
     assert {("t", index): 5 for index in range(45)} == house.committed("g") == house.again().committed("g")
 
 
 def test_a_committed_large_commit_is_seen_whole(house):
-    answers = commit(house, 5)
-    while not answers:
+    responses = commit(house, 5)
+    while not responses:
         house.broker.settle()
         house.clock.advance(0)
     assert house.groups.shards.at(0).groups["g"].offsets._storing is not None  # not all are stored yet
@@ -370,11 +370,11 @@ def test_commits_of_a_group_apply_in_the_order_of_the_log(house):
 
 def test_a_large_commit_of_a_group_deleted_meanwhile_is_refused(house):
     house.commit("g", {T: 4})
-    answers = commit(house, 5)
+    responses = commit(house, 5)
 
     assert {"g": ErrorCode.NONE} == house.delete("g")
 
-    assert [ErrorCode.NOT_COORDINATOR] == answers
+    assert [ErrorCode.NOT_COORDINATOR] == responses
     assert (ErrorCode.NONE, []) == house.listed()
     assert (ErrorCode.NONE, []) == house.again().listed()
 
@@ -401,9 +401,9 @@ def test_a_large_commit_that_cannot_be_written_is_refused(house):
     broken = []
     house.broker.scheduler.broken = lambda queue, error: broken.append(queue)
 
-    answers = house.commit("g", offsets)
+    responses = house.commit("g", offsets)
 
-    assert ([ErrorCode.UNKNOWN_SERVER_ERROR], ["groups"]) == (answers, broken)
+    assert ([ErrorCode.UNKNOWN_SERVER_ERROR], ["groups"]) == (responses, broken)
     assert {} == house.committed("g")
 
 

@@ -32,20 +32,20 @@ class Classic:
         [joined] = self.join()
         assert E.NONE == joined.error
         self.id, self.generation = joined.member_id, joined.generation
-        answers = []
+        responses = []
         self.house.groups.handle(
-            "g", Sync(answers.append, self.generation, self.id, None, None, None, ((self.id, own),))
+            "g", Sync(responses.append, self.generation, self.id, None, None, None, ((self.id, own),))
         )
         self.house.settle()
-        read = m.read(m.ConsumerProtocolAssignment, answers[0].assignment)
+        read = m.read(m.ConsumerProtocolAssignment, responses[0].assignment)
         self.partitions = [each for topic in read.assigned_partitions for each in topic.partitions]
         return self
 
     def beat(self):
-        answers = []
-        self.house.groups.handle("g", Heartbeat(answers.append, self.generation, self.id, None))
+        responses = []
+        self.house.groups.handle("g", Heartbeat(responses.append, self.generation, self.id, None))
         self.house.settle()
-        return answers[0].error
+        return responses[0].error
 
 
 def kind_of(house):
@@ -76,17 +76,17 @@ def test_a_member_syncs_with_the_selected_protocol_after_an_upgrade_although_it_
     leader = Classic(house, protocols=(sticky,)).rejoin(assignment(ALL))
     joining = Classic(house, protocols=(ranged, sticky)).join()
     leader.rejoin(assignment([0, 1, 2]))
-    [joined], answers = joining, []
+    [joined], responses = joining, []
     assert "cooperative-sticky" == joined.protocol_name
 
     Consumer(house, "new").join()
     sync = Sync(
-        answers.append, joined.generation, joined.member_id, None, "consumer", joined.protocol_name, ()
+        responses.append, joined.generation, joined.member_id, None, "consumer", joined.protocol_name, ()
     )
     house.groups.handle("g", sync)
     house.settle()
 
-    assert ("consumer", E.REBALANCE_IN_PROGRESS) == (kind_of(house), answers[0].error)
+    assert ("consumer", E.REBALANCE_IN_PROGRESS) == (kind_of(house), responses[0].error)
 
 
 def test_a_cooperative_member_joins_twice_to_give_up_partitions(house):
@@ -248,9 +248,9 @@ def test_an_upgrade_that_cannot_be_is_refused_and_leaves_the_group_alone(policy,
     house = consumer_house(settings={"group.consumer.migration.policy": policy})
     old, new = Classic(house, **fields).rejoin(own), Consumer(house, "new")
 
-    answer = new.beat(**new.join_fields())
+    response = new.beat(**new.join_fields())
 
-    assert (E.GROUP_ID_NOT_FOUND, True, E.NONE) == (answer.error, why in answer.message, old.beat())
+    assert (E.GROUP_ID_NOT_FOUND, True, E.NONE) == (response.error, why in response.message, old.beat())
 
 
 def test_without_a_downgrade_classic_members_go_on_in_the_consumer_group():

@@ -50,22 +50,22 @@ def grow(house, name, partitions):
     house.do(CreatePartitions([MorePartitions(topic.id, len(topic.partitions), more)]))
 
 
-def assert_refused(answer, words):
-    assert E.INVALID_REQUEST == answer.error
-    assert words in answer.message
-    assert CURE in answer.message
+def assert_refused(response, words):
+    assert E.INVALID_REQUEST == response.error
+    assert words in response.message
+    assert CURE in response.message
 
 
 # -- share groups
 
 
 def share_beat(house, member_id, *topics, epoch=0):
-    answers = []
+    responses = []
     house.groups.handle(
-        "g", ShareHeartbeat(answers.append, member_id, epoch, frozenset(topics) or None), SHARE
+        "g", ShareHeartbeat(responses.append, member_id, epoch, frozenset(topics) or None), SHARE
     )
     house.settle()
-    return answers[0]
+    return responses[0]
 
 
 def test_a_share_consumer_whose_topics_fit_no_list_is_refused_and_the_others_stay(house):
@@ -87,9 +87,9 @@ def test_a_share_consumer_whose_topics_fit_no_list_is_refused_and_the_others_sta
 
 def test_of_share_consumers_that_join_together_the_one_that_needs_less_room_stays(house):
     house.create("wide", 460)
-    answers = []
+    responses = []
     for member_id, name in (("first", "absent"), ("a", "wide"), ("b", "t")):
-        house.groups.handle("g", ShareHeartbeat(answers.append, member_id, 0, frozenset({name})), SHARE)
+        house.groups.handle("g", ShareHeartbeat(responses.append, member_id, 0, frozenset({name})), SHARE)
     house.settle()
     share_beat(house, "first", "absent")
 
@@ -110,13 +110,13 @@ def test_a_share_consumer_is_refused_when_its_topic_comes_or_grows_later(house, 
 
 
 def test_start_offsets_of_partitions_that_fit_no_list_are_refused(house):
-    wide, answers = house.create("wide", 600).id.bytes, []
+    wide, responses = house.create("wide", 600).id.bytes, []
 
     house.groups.handle(
-        "g", ChangePartitions(answers.append, {wide: frozenset(range(600))}, creates=True), SHARE
+        "g", ChangePartitions(responses.append, {wide: frozenset(range(600))}, creates=True), SHARE
     )
 
-    assert_refused(answers[0], "list of the share group's topics")
+    assert_refused(responses[0], "list of the share group's topics")
     assert None is house.groups.group("g")
 
 
@@ -125,13 +125,13 @@ def test_a_share_group_goes_on_after_the_limit_was_lowered_below_its_records(hou
     share_beat(house, "a", "wide")
     lower = [ConfigOp("max.message.bytes", SET, "1000")]
     house.do(AlterConfigs([ConfigChange(ResourceType.TOPIC, GROUPS_TOPIC, lower)]))
-    answers = []
+    responses = []
 
     assert [400] == [len(some) for some in share_beat(house, "a", "wide").assignment.values()]
     share_beat(house, "a", epoch=LEAVE_EPOCH)
-    house.groups.handle("g", ChangePartitions(answers.append), SHARE)
+    house.groups.handle("g", ChangePartitions(responses.append), SHARE)
     house.settle()
-    assert E.NONE == answers[0].error
+    assert E.NONE == responses[0].error
 
 
 # -- consumer groups
@@ -193,9 +193,9 @@ def test_the_matches_of_all_patterns_of_a_group_have_a_limit(house, monkeypatch)
         Consumer(house, member_id, pattern=pattern).join()
     third = Consumer(house, "c", pattern="t|c")
 
-    answer = third.beat(**third.join_fields())
+    response = third.beat(**third.join_fields())
 
-    assert (E.INVALID_REQUEST, True) == (answer.error, "match more than 2 topics" in answer.message)
+    assert (E.INVALID_REQUEST, True) == (response.error, "match more than 2 topics" in response.message)
 
 
 def test_a_group_keeps_a_limited_number_of_reasons():

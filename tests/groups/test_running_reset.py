@@ -89,11 +89,11 @@ class Eager(Reader):
             Join(self.joined, *ids, LONG_MS, LONG_MS, "consumer", (Protocol("range", metadata),), False, True)
         )
 
-    def joined(self, answer):
-        if answer.error:
-            return self.failed(answer.error)
-        self.id, self.epoch = answer.member_id, answer.generation
-        ids = sorted(member_id for member_id, _, _ in answer.members)
+    def joined(self, response):
+        if response.error:
+            return self.failed(response.error)
+        self.id, self.epoch = response.member_id, response.generation
+        ids = sorted(member_id for member_id, _, _ in response.members)
         given = tuple((each, self.assignment(ALL[at :: len(ids)])) for at, each in enumerate(ids))
         self.next = lambda: self.send(
             Sync(self.synced, self.epoch, self.id, self.instance_id, None, None, given)
@@ -102,10 +102,10 @@ class Eager(Reader):
     def assignment(self, partitions):
         return assignment_of(t=partitions)
 
-    def synced(self, answer):
-        if answer.error:
-            return self.failed(answer.error)
-        self.next = lambda: self.adopt(answer.assignment)
+    def synced(self, response):
+        if response.error:
+            return self.failed(response.error)
+        self.next = lambda: self.adopt(response.assignment)
 
     def adopt(self, assignment):
         topics = m.read(m.ConsumerProtocolAssignment, assignment).assigned_partitions if assignment else []
@@ -116,10 +116,10 @@ class Eager(Reader):
     def beat(self):
         self.send(Heartbeat(self.beaten, self.epoch, self.id, self.instance_id))
 
-    def beaten(self, answer):
+    def beaten(self, response):
         self.next = self.beat
-        if answer.error:
-            self.failed(answer.error)
+        if response.error:
+            self.failed(response.error)
 
     def failed(self, error):
         if error in (E.UNKNOWN_MEMBER_ID, E.ILLEGAL_GENERATION):
@@ -153,12 +153,12 @@ class Modern(Reader):
         consumer = self.consumer
         consumer.house = self.stage.house
         if consumer.epoch:
-            answer = consumer.beat(owned=consumer.assignment, client_id=self.name)
+            response = consumer.beat(owned=consumer.assignment, client_id=self.name)
         else:
-            answer = consumer.beat(**consumer.join_fields() | {"rebalance_timeout_ms": LONG_MS})
-        if answer.error in (E.UNKNOWN_MEMBER_ID, E.FENCED_MEMBER_EPOCH):
+            response = consumer.beat(**consumer.join_fields() | {"rebalance_timeout_ms": LONG_MS})
+        if response.error in (E.UNKNOWN_MEMBER_ID, E.FENCED_MEMBER_EPOCH):
             consumer.epoch, consumer.assignment = 0, {}
-        if answer.error != E.COORDINATOR_NOT_AVAILABLE:
+        if response.error != E.COORDINATOR_NOT_AVAILABLE:
             self.take(consumer.partitions, self.id, consumer.epoch)
 
     def leave(self):
@@ -837,19 +837,19 @@ def test_a_commit_before_the_fetch_is_accepted_and_reported():
 
 
 def commit_in_transaction(house, offset):
-    answers = []
+    responses = []
     offsets = (("t", 0, house.offset(offset)),)
     permit = Permit(7, 0, house.get(GROUPS_TOPIC).new_guard(7))
-    house.groups.commit("g", Commit(answers.append, -1, "", None, offsets, permit))
+    house.groups.commit("g", Commit(responses.append, -1, "", None, offsets, permit))
     house.settle()
-    assert [E.NONE] == [each.error for each in answers]
+    assert [E.NONE] == [each.error for each in responses]
 
 
 def end_transaction(house, *, commit):
-    answers = []
-    house.groups.write_marker(0, EndMarker(7, 0, commit, 0, False), answers.append)
+    responses = []
+    house.groups.write_marker(0, EndMarker(7, 0, commit, 0, False), responses.append)
     house.settle()
-    assert [E.NONE] == answers
+    assert [E.NONE] == responses
 
 
 @each_protocol

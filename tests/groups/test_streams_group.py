@@ -36,8 +36,8 @@ def joined(house, *names, **joining):
     return members
 
 
-def codes(answer):
-    return [each.code for each in answer.statuses]
+def codes(response):
+    return [each.code for each in response.statuses]
 
 
 def described(house):
@@ -60,7 +60,7 @@ def test_members_that_start_together_get_one_target_and_ask_as_soon_as_it_is_the
 
     house.clock.advance(2050)
 
-    assert [(5000, [])] * 2 == [((answer := each.beat()).interval_ms, codes(answer)) for each in (a, b)]
+    assert [(5000, [])] * 2 == [((response := each.beat()).interval_ms, codes(response)) for each in (a, b)]
     assert (3, 3, "Stable") == (len(a.active), len(b.active), state_of(house))
 
 
@@ -284,9 +284,9 @@ def test_a_member_that_is_too_large_is_refused_and_leaves_the_classic_group_alon
     house = streams_house(topic={"max.message.bytes": "8000"})
     house.commit("g", {("t", 0): 7})
 
-    answer = Streamer(house, "a", **TOO_LARGE[words]).try_to_join()
+    response = Streamer(house, "a", **TOO_LARGE[words]).try_to_join()
 
-    assert (True, "classic") == (words in answer.message, house.groups.group("g").kind), answer
+    assert (True, "classic") == (words in response.message, house.groups.group("g").kind), response
     assert ALL == Streamer(house, "b").join().active
 
 

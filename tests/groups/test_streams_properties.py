@@ -49,19 +49,19 @@ class Thread(Streamer):
         self.waits, self.said = True, self.runs
         self.send(partial(self._take, is_lost), self.epoch, **{"instance_id": self.instance_id} | fields)
 
-    def _take(self, is_lost, answer):
+    def _take(self, is_lost, response):
         self.waits = False
         if is_lost:
             self.said = None
-        if answer.error:
-            assert answer.error in (E.UNKNOWN_MEMBER_ID, E.FENCED_MEMBER_EPOCH, E.UNRELEASED_INSTANCE_ID), (
-                answer
+        if response.error:
+            assert response.error in (E.UNKNOWN_MEMBER_ID, E.FENCED_MEMBER_EPOCH, E.UNRELEASED_INSTANCE_ID), (
+                response
             )
             self.stop_all()
         elif not is_lost:
-            self.epoch = answer.epoch
-            if answer.assignment is not None:
-                self.assignment = as_assignment(answer.assignment)
+            self.epoch = response.epoch
+            if response.assignment is not None:
+                self.assignment = as_assignment(response.assignment)
                 self.runs = Assignment(*map(joined, self.runs, self.assignment))
 
     def stop_revoked(self):

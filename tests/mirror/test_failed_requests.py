@@ -83,7 +83,7 @@ def test_a_cut_over_opens_no_topic_before_all_records_and_offsets_are_copied(old
             assert ([*TOPICS], *complete) == (opened(new), records(new), new.committed_offsets("g"))
 
 
-@pytest.mark.parametrize("how", [How.REJECTED, How.UNANSWERED], ids=lambda how: how.name.lower())
+@pytest.mark.parametrize("how", [How.REJECTED, How.NO_RESPONSE], ids=lambda how: how.name.lower())
 def test_a_cut_over_fails_if_its_last_comparison_fails_or_finds_a_late_write(old, how):
     def write_while_closing(request):
         if isinstance(request, IncrementalAlterConfigsRequest) and not late:
@@ -148,7 +148,7 @@ def test_a_topic_whose_copy_fails_midway_stays_closed_and_is_finished_later(old,
 @in_each_way
 def test_a_forced_promotion_succeeds_only_with_all_topics_open_and_their_transactions_ended(old, how):
     begin(producer := transactional(old, "slow"), ("u", "open", None, 1))  # noqa: F841 -- keeps it open
-    for failure in each_failure(how, only_changes=how is How.UNANSWERED):
+    for failure in each_failure(how, only_changes=how is How.NO_RESPONSE):
         with target_of(old) as (new, mirror):
             mirror("follow", "--once")
             with failure:

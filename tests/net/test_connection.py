@@ -15,7 +15,7 @@ from kbroker.errors import ProtocolError
 from kbroker.net import regions
 from kbroker.net.buffers import READ_SIZE, SHARED_SIZE, Budget, Buffers
 from kbroker.net.receiver import TURN_RESPONSE_BYTES_MAX
-from kbroker.net.responses import UNANSWERED_MAX, UNSENT_BYTES_MAX, Slot
+from kbroker.net.responses import PENDING_REQUESTS_MAX, UNSENT_BYTES_MAX, Slot
 from kbroker.net.split_frame import BUDGET_STEP, HeldRequest
 from kbroker.protocol.messages.api_versions import ApiVersionsResponse
 from kbroker.storage.files.disk import RealDisk
@@ -366,8 +366,8 @@ def test_many_requests_of_one_read_do_not_fill_memory_with_responses():
 
 
 def test_small_requests_with_large_responses_are_handled_over_several_turns():
-    answer = bytes(TURN_RESPONSE_BYTES_MAX // 2)
-    wire = Wire(lambda *_: answer)
+    response = bytes(TURN_RESPONSE_BYTES_MAX // 2)
+    wire = Wire(lambda *_: response)
 
     wire.sock.arrive(frame(ONE) * 20 + frame(TWO)[:9])
     wire.net.watched[wire.sock][0]()
@@ -377,19 +377,19 @@ def test_small_requests_with_large_responses_are_handled_over_several_turns():
 
     wire.arrive(frame(TWO)[9:])
     assert [ONE] * 20 + [TWO] == wire.frames
-    assert 21 * len(answer) == len(wire.sent)
+    assert 21 * len(response) == len(wire.sent)
 
 
 @pytest.mark.parametrize("later", [False, True], ids=["at once", "by a slot"])
 @pytest.mark.parametrize("parts", [1, 100])
 def test_responses_of_any_shape_count_as_unsent_while_the_peer_takes_none(parts, later):
     """Otherwise 256 responses of megabytes could wait behind the first one without being counted."""
-    answer = [b"x" * (1_000_000 // parts)] * parts
+    response = [b"x" * (1_000_000 // parts)] * parts
     slots: list[Slot] = []
 
     def serve(wire: Wire, _: bytes) -> object:
         if not later:
-            return answer
+            return response
         slots.append(Slot())
         slots[-1].bind(wire.connection.responses, 0, 0)
         return slots[-1]
@@ -400,7 +400,7 @@ def test_responses_of_any_shape_count_as_unsent_while_the_peer_takes_none(parts,
         wire.arrive(frame(ONE))
         for slot in slots:
             if slot.encoded is None:
-                wire.step(lambda slot=slot: slot.fill_encoded(answer if parts > 1 else answer[0]))
+                wire.step(lambda slot=slot: slot.fill_encoded(response if parts > 1 else response[0]))
 
     assert UNSENT_BYTES_MAX // 1_000_000 + 1 == len(wire.frames)
     assert not wire.net.reads(wire.sock)
@@ -422,15 +422,15 @@ def test_many_unanswered_requests_stop_reading_until_some_are_answered():
         return slot
 
     wire = Wire(later)
-    wire.arrive(*[frame(ONE)] * (UNANSWERED_MAX + 10))
-    assert UNANSWERED_MAX == len(wire.frames)
+    wire.arrive(*[frame(ONE)] * (PENDING_REQUESTS_MAX + 10))
+    assert PENDING_REQUESTS_MAX == len(wire.frames)
     assert not wire.net.reads(wire.sock)
 
     slots[0].fill_encoded(b"1")
     wire.run()
 
     assert b"1" == wire.sent
-    assert UNANSWERED_MAX + 1 == len(wire.frames)
+    assert PENDING_REQUESTS_MAX + 1 == len(wire.frames)
 
 
 def test_many_unanswered_requests_that_came_in_one_read_stop_reading_too():
@@ -442,8 +442,8 @@ def test_many_unanswered_requests_that_came_in_one_read_stop_reading_too():
         return slot
 
     wire = Wire(later)
-    wire.arrive(frame(ONE) * (3 * UNANSWERED_MAX))
-    assert UNANSWERED_MAX == len(wire.frames)
+    wire.arrive(frame(ONE) * (3 * PENDING_REQUESTS_MAX))
+    assert PENDING_REQUESTS_MAX == len(wire.frames)
 
     done = 0
     while done < len(slots):
@@ -451,7 +451,7 @@ def test_many_unanswered_requests_that_came_in_one_read_stop_reading_too():
         done += 1
         wire.run()
 
-    assert 3 * UNANSWERED_MAX == len(wire.frames) == len(wire.sent)
+    assert 3 * PENDING_REQUESTS_MAX == len(wire.frames) == len(wire.sent)
 
 
 def test_frames_that_have_arrived_before_a_pause_are_handled_after_it():
@@ -787,8 +787,8 @@ DATA = (bytes(n * 7 % 251 for n in range(251)) * 12_533)[: 3 << 20]
 @pytest.mark.parametrize("size", [1, 5000, 40_000, (2 << 20) + 17])
 def test_a_region_is_sent_between_the_bytes_before_and_behind_it(size, send_max, mapped):
     file = FakeFile(DATA, mapped=mapped)
-    answer = [b"header", region_of(file, 100, size), b"more", region_of(file, 7, 3), b"end"]
-    wire = Wire(lambda wire, body: answer if body == ONE else b"next", sock=FakeSocket(send_max=send_max))
+    response = [b"header", region_of(file, 100, size), b"more", region_of(file, 7, 3), b"end"]
+    wire = Wire(lambda wire, body: response if body == ONE else b"next", sock=FakeSocket(send_max=send_max))
 
     wire.arrive(frame(ONE) + frame(TWO))
 
@@ -799,8 +799,8 @@ def test_a_region_is_sent_between_the_bytes_before_and_behind_it(size, send_max,
 @pytest.mark.parametrize("size", [100, 40_000])
 def test_a_region_is_sent_together_with_the_bytes_around_it(size):
     """What comes behind the records would be a packet of its own, and a round of the peer's loop."""
-    answer = [b"header", region_of(FakeFile(DATA), 0, size), b"end"]
-    wire = Wire(lambda wire, body: answer if body == ONE else b"next")
+    response = [b"header", region_of(FakeFile(DATA), 0, size), b"end"]
+    wire = Wire(lambda wire, body: response if body == ONE else b"next")
 
     wire.arrive(frame(ONE) + frame(TWO))
 
@@ -866,8 +866,8 @@ def test_a_large_region_arrives_through_a_real_socket_and_only_a_final_one_by_se
 
 
 def test_the_small_regions_of_many_partitions_are_sent_with_one_call():
-    answer, whole = many_regions(FakeFile(DATA), [500] * 100)
-    wire = Wire(lambda *_: answer)
+    response, whole = many_regions(FakeFile(DATA), [500] * 100)
+    wire = Wire(lambda *_: response)
 
     wire.arrive(frame(ONE))
 
@@ -892,8 +892,8 @@ def test_small_and_large_regions_arrive_in_order_however_little_the_socket_takes
         *[10] * 1_200,
         *[5_000] * 30,
     ]
-    answer, whole = many_regions(FakeFile(DATA, mapped=mapped), sizes)
-    wire = Wire(lambda *_: answer, sock=FakeSocket(send_max=send_max))
+    response, whole = many_regions(FakeFile(DATA, mapped=mapped), sizes)
+    wire = Wire(lambda *_: response, sock=FakeSocket(send_max=send_max))
 
     wire.arrive(frame(ONE))
 
@@ -901,8 +901,8 @@ def test_small_and_large_regions_arrive_in_order_however_little_the_socket_takes
 
 
 def test_a_share_sends_the_full_batches_of_many_partitions_with_one_call():
-    answer, whole = many_regions(FakeFile(DATA), [40_000] * 16)
-    wire = Wire(lambda *_: answer)
+    response, whole = many_regions(FakeFile(DATA), [40_000] * 16)
+    wire = Wire(lambda *_: response)
 
     wire.arrive(frame(ONE))
 
@@ -910,8 +910,8 @@ def test_a_share_sends_the_full_batches_of_many_partitions_with_one_call():
 
 
 def test_a_mapped_region_among_tiny_ones_is_not_copied_since_its_file_may_be_truncated():
-    answer, whole = many_regions(FakeFile(DATA), [*[10] * 100, 40_000])
-    wire = Wire(lambda *_: answer)
+    response, whole = many_regions(FakeFile(DATA), [*[10] * 100, 40_000])
+    wire = Wire(lambda *_: response)
 
     with mock.patch.object(wire.sock, "sendmsg", wraps=wire.sock.sendmsg) as sendmsg:
         wire.arrive(frame(ONE))
@@ -957,8 +957,8 @@ def test_large_batches_of_a_truncated_log_are_not_sent():
 
 def test_small_regions_before_a_cold_one_are_sent_and_the_rest_follows():
     warm, cold = FakeFile(DATA), FakeFile(DATA, cold=True)
-    answer = [b"a", region_of(warm, 0, 9), b"b", region_of(cold, 9, 9), b"c", region_of(warm, 18, 9)]
-    wire = Wire(lambda *_: answer)
+    response = [b"a", region_of(warm, 0, 9), b"b", region_of(cold, 9, 9), b"c", region_of(warm, 18, 9)]
+    wire = Wire(lambda *_: response)
 
     wire.arrive(frame(ONE))
     assert b"a" + DATA[:9] + b"b" == wire.sent
@@ -971,8 +971,8 @@ def test_small_regions_before_a_cold_one_are_sent_and_the_rest_follows():
 @pytest.mark.parametrize("size", [5000, 40_000])
 def test_cold_pages_are_read_by_a_thread_while_later_responses_wait(size):
     file = FakeFile(DATA, cold=True)
-    answer = [b"header", region_of(file, 0, size)]
-    wire = Wire(lambda wire, body: answer if body == ONE else b"next")
+    response = [b"header", region_of(file, 0, size)]
+    wire = Wire(lambda wire, body: response if body == ONE else b"next")
 
     wire.arrive(frame(ONE) + frame(TWO))
     assert b"header" == wire.sent

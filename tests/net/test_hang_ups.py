@@ -13,7 +13,7 @@ import pytest
 
 from kbroker.net.buffers import SHARED_SIZE, Budget, Buffers
 from kbroker.net.connection import Connection
-from kbroker.net.responses import UNANSWERED_MAX, Slot
+from kbroker.net.responses import PENDING_REQUESTS_MAX, Slot
 from kbroker.turn import Turn
 from tests.support.fake_net import frame
 from tests.support.loops import loop_of
@@ -125,12 +125,14 @@ def pauses(connection: Connection) -> None:
     connection.pause()
 
 
-def leaves_all_unanswered(connection: Connection) -> None:
+def leaves_all_pending(connection: Connection) -> None:
     connection.responses.put(Slot())
 
 
 # what stops us from reading, and how many requests it takes
-STOPS = pytest.mark.parametrize(("stop", "requests"), [(pauses, 1), (leaves_all_unanswered, UNANSWERED_MAX)])
+STOPS = pytest.mark.parametrize(
+    ("stop", "requests"), [(pauses, 1), (leaves_all_pending, PENDING_REQUESTS_MAX)]
+)
 
 
 @GOING
@@ -263,8 +265,8 @@ def test_each_pause_of_a_disconnected_client_checks_its_socket_once(house):
 
 @GOING
 def test_a_client_that_disconnects_before_it_took_its_responses_has_its_connection_closed(house, go):
-    answer = bytes(1 << 20)
-    house.serve = lambda connection: connection.responses.put(answer)
+    response = bytes(1 << 20)
+    house.serve = lambda connection: connection.responses.put(response)
     house.client.sendall(REQUEST * 20)
     house.rounds()
     unsent = house.frames < 20

@@ -163,14 +163,14 @@ def test_the_rest_of_a_frame_is_read_when_its_size_came_in_a_tls_record_of_its_o
 
 def test_megabytes_go_both_ways_through_small_socket_buffers(pair_of):
     rng = random.Random(5)
-    answer = rng.randbytes(3 * MIB)
+    response = rng.randbytes(3 * MIB)
     body = rng.randbytes(2 * MIB)
-    pair = pair_of(lambda wire, body: [b"head", memoryview(answer), b"tail"])
+    pair = pair_of(lambda wire, body: [b"head", memoryview(response), b"tail"])
     pair.shake_hands()
 
     pair.client.write(frame(body) + frame(body))
 
-    whole = b"head" + answer + b"tail"
+    whole = b"head" + response + b"tail"
     assert whole * 2 == pair.read_until(2 * len(whole))
     assert [body, body] == pair.wire.frames
 

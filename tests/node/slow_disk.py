@@ -84,16 +84,16 @@ class Client:
         )
 
     async def acknowledged_offset(self, error=ErrorCode.NONE):
-        [answer] = (await self._response(ProduceResponse)).partition_responses
-        assert error == answer.error_code
-        return answer.base_offset
+        [response] = (await self._response(ProduceResponse)).partition_responses
+        assert error == response.error_code
+        return response.base_offset
 
     async def check_record_at(self, offset):
         wanted = FetchPartition(partition=self._partition, fetch_offset=offset, partition_max_bytes=1)
         topic = FetchTopic(topic="orders", partitions=[wanted])
         self.send_request(FetchRequest(max_wait_ms=WAIT_S * 1000, min_bytes=1, max_bytes=1, topics=[topic]))
-        [answer] = (await self._response(FetchResponse)).partitions
-        assert self.values[offset] in bytes(answer.records)
+        [response] = (await self._response(FetchResponse)).partitions
+        assert self.values[offset] in bytes(response.records)
 
     async def write_and_read(self, size):
         self.send(size)

@@ -80,8 +80,8 @@ def test_a_hanging_read_of_old_records_delays_no_other_answer_and_gives_no_empty
         await clients[WARM].write_and_read(SMALL)
         disk.released.set()
 
-        _, answers = await fetched(clients[SLOW])
-        assert clients[SLOW].values[0] in bytes(answers[SLOW].records)
+        _, responses = await fetched(clients[SLOW])
+        assert clients[SLOW].values[0] in bytes(responses[SLOW].records)
         assert 0 == disk.slow_on_the_loop
 
     serve(story)
@@ -95,8 +95,8 @@ def test_a_fetch_of_very_many_partitions_loads_cold_headers_in_a_thread(cache):
         await until(lambda: disk.hangs.is_set() or disk.slow_on_the_loop)
         disk.released.set()
 
-        _, answers = await fetched(clients[SLOW])
-        assert clients[SLOW].values[0] in bytes(answers[SLOW].records)
+        _, responses = await fetched(clients[SLOW])
+        assert clients[SLOW].values[0] in bytes(responses[SLOW].records)
         assert 0 == disk.slow_on_the_loop
 
     serve(story)
@@ -110,10 +110,10 @@ def test_a_cold_partition_keeps_its_turn_in_a_fetch_of_any_size_and_leaves_no_ga
 
         with cyclic_garbage() as garbage:
             fetch(clients[SLOW], SLOW, WARM, *range(100, 100 + others))
-            _, answers = await fetched(clients[SLOW])
+            _, responses = await fetched(clients[SLOW])
 
-        assert [SLOW] == [number for number, data in answers.items() if data.records]
-        assert 2 + others == len(answers)
+        assert [SLOW] == [number for number, data in responses.items() if data.records]
+        assert 2 + others == len(responses)
         assert set() == garbage & {"_Fetch", "ReadResult", "NotCached"}
 
     serve(story)
@@ -135,8 +135,10 @@ def test_a_fetch_whose_session_is_taken_during_a_load_is_answered(cache, epoch):
 
         if epoch == -1:
             disk.released.set()
-        _, answers = await fetched(clients[SLOW])
-        assert ([] if epoch == -1 else [SLOW]) == [number for number, data in answers.items() if data.records]
+        _, responses = await fetched(clients[SLOW])
+        assert ([] if epoch == -1 else [SLOW]) == [
+            number for number, data in responses.items() if data.records
+        ]
 
     serve(story)
 
@@ -153,8 +155,8 @@ def test_a_fetch_that_has_waited_loads_cold_headers_in_a_thread(cache):
         await until(lambda: disk.hangs.is_set() or disk.slow_on_the_loop)
         disk.released.set()
 
-        _, answers = await fetched(clients[WARM])
-        assert all(value in bytes(answers[SLOW].records) for value in clients[SLOW].values)
+        _, responses = await fetched(clients[WARM])
+        assert all(value in bytes(responses[SLOW].records) for value in clients[SLOW].values)
         assert 0 == disk.slow_on_the_loop
 
     serve(story)
@@ -169,8 +171,8 @@ def test_cold_and_warm_partitions_of_a_session_take_turns_in_the_order_of_the_re
         for epoch in range(4):
             cache.cached.clear()
             fetch(clients[SLOW], *order, session_id=session, session_epoch=epoch)
-            session, answers = await fetched(clients[SLOW])
-            served += [number for number, data in answers.items() if data.records]
+            session, responses = await fetched(clients[SLOW])
+            served += [number for number, data in responses.items() if data.records]
 
         assert [*order, *order] == served
 
@@ -187,8 +189,8 @@ def test_a_cold_fetch_below_its_min_bytes_waits_for_records_or_for_its_time(cach
         if more_arrives:
             clients[SLOW].send(50_000)
 
-        _, answers = await fetched(clients[WARM])
-        assert all(value in bytes(answers[SLOW].records) for value in clients[SLOW].values)
+        _, responses = await fetched(clients[WARM])
+        assert all(value in bytes(responses[SLOW].records) for value in clients[SLOW].values)
 
     serve(story)
 
@@ -211,9 +213,9 @@ def test_a_failed_read_of_cold_headers_is_an_error_of_that_partition_alone(cache
 
         fetch(clients[SLOW], SLOW, WARM)
 
-        _, answers = await fetched(clients[SLOW])
-        assert ErrorCode.KAFKA_STORAGE_ERROR == answers[SLOW].error_code
-        assert clients[WARM].values[0] in bytes(answers[WARM].records)
+        _, responses = await fetched(clients[SLOW])
+        assert ErrorCode.KAFKA_STORAGE_ERROR == responses[SLOW].error_code
+        assert clients[WARM].values[0] in bytes(responses[WARM].records)
 
     serve(story)
 

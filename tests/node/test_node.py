@@ -74,22 +74,24 @@ async def create(node: Node, name: str, *, topic_id: UUID = TOPIC_ID, partitions
     await node.propose(CreateTopics([NewTopic(name, topic_id, [(1,)] * partitions)]))
 
 
-def send(node: Node, name: str, value: bytes, answers: list[ErrorCode] | None = None, index: int = 0) -> None:
+def send(
+    node: Node, name: str, value: bytes, responses: list[ErrorCode] | None = None, index: int = 0
+) -> None:
     partition = node.partitions.get(name, index)
     assert partition is not None
     appended = partition.append(memoryview(bytearray(batch(value).view)), COMMITTED)
-    partition.when_stored(appended, COMMITTED, 10_000, (answers if answers is not None else []).append)
+    partition.when_stored(appended, COMMITTED, 10_000, (responses if responses is not None else []).append)
 
 
 async def produce(node: Node, name: str, value: bytes, index: int = 0) -> None:
     """Send and wait until it is durable."""
-    answers: list[ErrorCode] = []
-    send(node, name, value, answers, index)
+    responses: list[ErrorCode] = []
+    send(node, name, value, responses, index)
     for _ in range(1000):
-        if answers:
+        if responses:
             break
         await asyncio.sleep(0)
-    assert [ErrorCode.NONE] == answers
+    assert [ErrorCode.NONE] == responses
 
 
 async def until(there: Callable[[], Any]) -> None:
@@ -639,11 +641,11 @@ async def test_a_stop_answers_producers_frees_everything_and_is_marked_clean(liv
     life = lives()
     node = await life.start()
     await create(node, "orders")
-    answers: list[ErrorCode] = []
-    send(node, "orders", b"last", answers)
+    responses: list[ErrorCode] = []
+    send(node, "orders", b"last", responses)
     await life.stop()
 
-    assert [ErrorCode.NONE] == answers
+    assert [ErrorCode.NONE] == responses
     assert disk.exists(MARKER)
     assert ({}, []) == (disk.locks, life.net.listening)
     assert port_is_free(node.endpoints[0].port)
@@ -699,12 +701,12 @@ async def test_a_disk_that_hangs_does_not_prevent_a_stop(lives, disk, monkeypatc
     life = lives()
     node = await life.start()
     await create(node, "orders")
-    answers: list[ErrorCode] = []
+    responses: list[ErrorCode] = []
     life.threads.hang = True
-    send(node, "orders", b"a", answers)
+    send(node, "orders", b"a", responses)
     await life.stop()
 
-    assert ErrorCode.NONE not in answers
+    assert ErrorCode.NONE not in responses
     assert not disk.exists(MARKER)
     assert ({}, []) == (disk.locks, life.net.listening)
 
@@ -713,12 +715,12 @@ async def test_a_disk_that_fails_at_the_stop_leaves_no_clean_mark(lives, disk):
     life = lives()
     node = await life.start()
     await create(node, "orders")
-    answers: list[ErrorCode] = []
-    send(node, "orders", b"a", answers)
+    responses: list[ErrorCode] = []
+    send(node, "orders", b"a", responses)
     disk.fail = lambda what, path: errno.EIO if what == "sync" and path.endswith(".log") else None
     await life.stop()
 
-    assert [ErrorCode.KAFKA_STORAGE_ERROR] == answers
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] == responses
     assert not disk.exists(MARKER)
     assert {} == disk.locks
 
@@ -735,12 +737,12 @@ async def test_a_node_calls_on_failure_when_its_disk_fails(lives, disk, what, pa
     node = await life.start()
     await create(node, "orders")
     await produce(node, "orders", b"answered")
-    answers: list[ErrorCode] = []
+    responses: list[ErrorCode] = []
     disk.fail = lambda did, path: code if did == what and path.endswith(part) else None
-    send(node, "orders", b"lost", answers)
-    await until(lambda: answers)
+    send(node, "orders", b"lost", responses)
+    await until(lambda: responses)
 
-    assert [ErrorCode.KAFKA_STORAGE_ERROR] == answers
+    assert [ErrorCode.KAFKA_STORAGE_ERROR] == responses
     assert [node.failure] == life.failures
     assert "log directory /data failed" in str(node.failure)
 

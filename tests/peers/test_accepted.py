@@ -64,9 +64,9 @@ def test_addresses_take_turns_at_tls_and_the_loop_runs_between_the_steps(stage, 
     rounds = []  # the sockets that each round of the loop has answered
 
     def look():
-        waiting = [each for each in socks if not any(each in answered for answered in rounds)]
-        if answered := [each for each in waiting if state_of(each) == "answered"]:
-            rounds.append(answered)
+        waiting = [each for each in socks if not any(each in responded for responded in rounds)]
+        if responded := [each for each in waiting if state_of(each) == "answered"]:
+            rounds.append(responded)
         if waiting:
             stage.loop.call_soon(look)
 

@@ -115,10 +115,10 @@ def test_a_taken_port_is_named(broker):
 
 def test_only_health_and_metrics_are_served_without_a_right_password(as_user):
     for api in (as_user(None), as_user("writer", "wrong"), as_user("nobody"), as_user("writer", "")):
-        answer = api.send("GET", "/schemas/ids/1")
+        response = api.send("GET", "/schemas/ids/1")
 
-        assert (401, 40101) == (answer.status, answer.body["error_code"])
-        assert 'Basic realm="kbroker"' == answer.headers["www-authenticate"]
+        assert (401, 40101) == (response.status, response.body["error_code"])
+        assert 'Basic realm="kbroker"' == response.headers["www-authenticate"]
     for header in ("Bearer abc", "Basic ???", "Basic /w==", "Basic ü"):
         assert 40101 == as_user(None).code("GET", "/subjects", headers={"Authorization": header})
     assert ("ok", 3) == (as_user(None).get("/health")["status"], as_user(None).metric("schemas"))

@@ -156,10 +156,10 @@ def test_confluents_python_client_sends_a_token_with_the_manuals_options(api, pr
 def test_tokens_that_the_brokers_refuse_get_a_challenge_and_lock_nobody_out(api, provider):
     forged = [token_of(new_key("first"), jti=str(number)) for number in range(6)]
     for token in (*forged, token_of(provider.key, aud="other"), "no token", ""):
-        answer = api.send("GET", "/subjects", headers=bearer(token))
+        response = api.send("GET", "/subjects", headers=bearer(token))
 
-        assert (401, 40101) == (answer.status, answer.body["error_code"])
-        assert ['Basic realm="kbroker"', 'Bearer realm="kbroker"'] == answer.headers.get_all(
+        assert (401, 40101) == (response.status, response.body["error_code"])
+        assert ['Basic realm="kbroker"', 'Bearer realm="kbroker"'] == response.headers.get_all(
             "www-authenticate"
         )
     assert 200 == api.send("GET", "/subjects", headers=bearer(token_of(provider.key, jti="new"))).status

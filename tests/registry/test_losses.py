@@ -55,8 +55,10 @@ async def delete_records(instance, below=-1):
     topic = DeleteRecordsTopic(
         name=TOPIC, partitions=[DeleteRecordsPartition(partition_index=0, offset=below)]
     )
-    answer = await (await instance.cluster.any()).ask(DeleteRecordsRequest(topics=[topic], timeout_ms=60_000))
-    assert 0 == answer.topics[0].partitions[0].error_code
+    response = await (await instance.cluster.any()).ask(
+        DeleteRecordsRequest(topics=[topic], timeout_ms=60_000)
+    )
+    assert 0 == response.topics[0].partitions[0].error_code
     await configure(instance, cleanup_policy="compact")
 
 

@@ -54,10 +54,10 @@ def test_a_schema_whose_stored_form_could_not_be_read_is_refused(api):
         extend google.protobuf.FileOptions { optional Rule rule = 50001; }
         option (rule) = { [note]: "a" };"""
 
-    answer = api.send("POST", "/subjects/rules/versions", {"schema": text, **PROTOBUF})
+    response = api.send("POST", "/subjects/rules/versions", {"schema": text, **PROTOBUF})
 
-    assert 42201 == answer.body["error_code"]
-    assert "cannot read the form in which it would store it" in answer.body["message"]
+    assert 42201 == response.body["error_code"]
+    assert "cannot read the form in which it would store it" in response.body["message"]
     assert [] == api.get("/subjects")
 
 

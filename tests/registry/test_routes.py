@@ -23,18 +23,18 @@ def item_at(version, subject="item"):
 def test_a_registered_schema_is_found_by_id_guid_version_and_text(api):
     guid = str(uuid.UUID(bytes=hashlib.md5(ORDER.encode()).digest()))
 
-    answer = api.ok(
+    response = api.ok(
         "POST", "/subjects/orders-value/versions?normalize=False", {"schema": ORDER, "new": "field"}
     )
 
-    number = answer["id"]
-    assert {"subject": "orders-value", "version": 1, "id": number, "guid": guid, "schema": ORDER} == answer
-    assert answer == api.get(f"/schemas/ids/{number}") == api.get(f"/schemas/guids/{guid}")
+    number = response["id"]
+    assert {"subject": "orders-value", "version": 1, "id": number, "guid": guid, "schema": ORDER} == response
+    assert response == api.get(f"/schemas/ids/{number}") == api.get(f"/schemas/guids/{guid}")
     assert [{"context": ".", "id": number}] == api.get(f"/schemas/guids/{guid}/ids")
     assert number == api.get(f"/schemas/ids/{number}?fetchMaxId=true")["maxId"]
     for version in ("1", "latest", "-1"):
-        assert answer == api.get(f"/subjects/orders-value/versions/{version}")
-    assert answer == api.ok(
+        assert response == api.get(f"/subjects/orders-value/versions/{version}")
+    assert response == api.ok(
         "POST", "/subjects/orders-value", {"schema": json.dumps(json.loads(ORDER), indent=4)}
     )
     assert (

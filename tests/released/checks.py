@@ -30,8 +30,8 @@ def produce(
         *((b"key", value.encode(), []) for value in values), timestamp=timestamp, producer=producer
     )
     asked = [{"name": topic, "partition_data": [{"index": int(partition), "records": batch}]}]
-    answer = wire.ask(PRODUCE, 9, acks=ALL, timeout=30_000, topic_data=asked)
-    found = answer.responses[0].partition_responses[0]
+    response = wire.ask(PRODUCE, 9, acks=ALL, timeout=30_000, topic_data=asked)
+    found = response.responses[0].partition_responses[0]
     assert not found.error_code, f"{partition_name}: {found}"
     return found
 
@@ -77,10 +77,10 @@ def repeat_last_batches(expected: dict[str, Any], wire: Wire) -> None:
             f"{last['topic']}:{last['partition']}",
             (last["id"], last["epoch"], last["last"]),
         )
-        answer = produce(
+        response = produce(
             wire, partition_name, *["again"] * last["count"], timestamp=WRITTEN_MS, producer=state
         )
-        assert last["base"] == answer.base_offset, f"{partition_name} took a repeated batch for a new one"
+        assert last["base"] == response.base_offset, f"{partition_name} took a repeated batch for a new one"
 
 
 def write_more(expected: dict[str, Any], wire: Wire) -> dict[str, Any]:
@@ -97,11 +97,11 @@ def write_more(expected: dict[str, Any], wire: Wire) -> dict[str, Any]:
         if last := last_by_partition.get(partition_name):
             last |= {"last": last["last"] + last["count"], "base": end, "count": 1}
             timestamp, producer = found[-1][1], (last["id"], last["epoch"], last["last"])
-        answer = produce(wire, partition_name, "new", timestamp=timestamp, producer=producer)
-        assert end == answer.base_offset, (
-            f"{partition_name} ended at {end}, a new record got {answer.base_offset}"
+        response = produce(wire, partition_name, "new", timestamp=timestamp, producer=producer)
+        assert end == response.base_offset, (
+            f"{partition_name} ended at {end}, a new record got {response.base_offset}"
         )
-        appended = answer.log_append_time
+        appended = response.log_append_time
         kind, timestamp = (0, timestamp) if appended is None else (1, round(appended.timestamp() * 1000))
         found.append([end, timestamp, kind, "key", "new", []])
         expected["offsets"][partition_name] = [start, end + 1]

@@ -65,9 +65,11 @@ def offset_at(wire: Wire, tp: PartitionKey, timestamp: int) -> tuple[int, int]:
     """Offset and timestamp that ListOffsets answers."""
     topic, partition = tp
     asked = [{"partition_index": partition, "timestamp": timestamp}]
-    answer = wire.ask(LIST_OFFSETS, 7, topics=[{"name": topic, "partitions": asked}]).topics[0].partitions[0]
-    assert not answer.error_code, (tp, answer)
-    return answer.offset, answer.timestamp
+    response = (
+        wire.ask(LIST_OFFSETS, 7, topics=[{"name": topic, "partitions": asked}]).topics[0].partitions[0]
+    )
+    assert not response.error_code, (tp, response)
+    return response.offset, response.timestamp
 
 
 def found_by_time(wire: Wire, tp: PartitionKey) -> list[int] | None:
@@ -79,8 +81,8 @@ def end_of_epoch(wire: Wire, tp: PartitionKey, epoch: int) -> int:
     """Offset where a leader's epoch ended."""
     topic, partition = tp
     asked = [{"partition": partition, "leader_epoch": epoch}]
-    answer = wire.ask(OFFSET_FOR_LEADER_EPOCH, 4, topics=[{"topic": topic, "partitions": asked}])
-    found = answer.topics[0].partitions[0]
+    response = wire.ask(OFFSET_FOR_LEADER_EPOCH, 4, topics=[{"topic": topic, "partitions": asked}])
+    found = response.topics[0].partitions[0]
     assert not found.error_code, (tp, found)
     return found.end_offset
 
@@ -90,7 +92,7 @@ def batches(wire: Wire, tp: PartitionKey, start: int, end: int) -> Iterator[Defa
     topic, partition = tp
     while start < end:
         asked = {"partition": partition, "fetch_offset": start, "partition_max_bytes": FETCH_BYTES}
-        answer = wire.ask(
+        response = wire.ask(
             FETCH,
             11,
             max_bytes=FETCH_BYTES,
@@ -100,7 +102,7 @@ def batches(wire: Wire, tp: PartitionKey, start: int, end: int) -> Iterator[Defa
             rack_id="any",  # followers serve only clients with a rack
             topics=[{"topic": topic, "partitions": [asked]}],
         )
-        found = answer.responses[0].partitions[0]
+        found = response.responses[0].partitions[0]
         assert not found.error_code, (tp, start, found.error_code)
         fetched, before = MemoryRecords(bytes(found.records or b"")), start
         while (batch := fetched.next_batch()) is not None:

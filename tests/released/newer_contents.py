@@ -34,9 +34,9 @@ def leader_of(wires: Sequence[Wire], tp: PartitionKey) -> Wire:
     return wires[leader]
 
 
-def checked(answer: Any) -> Any:
-    assert not answer.error_code, answer
-    return answer
+def checked(response: Any) -> Any:
+    assert not response.error_code, response
+    return response
 
 
 def transactions(wires: Sequence[Wire]) -> dict[str, Any]:
@@ -68,8 +68,8 @@ def _committed_batches(leader: Wire, topic: str, partition: int) -> Iterator[Any
     while True:
         asked = {"partition": partition, "fetch_offset": offset, "partition_max_bytes": FETCH_BYTES}
         limits = {"max_bytes": FETCH_BYTES, "session_epoch": -1, "isolation_level": READ_COMMITTED}
-        answer = leader.ask(FETCH, 11, topics=[{"topic": topic, "partitions": [asked]}], **limits)
-        found = checked(answer.responses[0].partitions[0])
+        response = leader.ask(FETCH, 11, topics=[{"topic": topic, "partitions": [asked]}], **limits)
+        found = checked(response.responses[0].partitions[0])
         aborts = [(each.producer_id, each.first_offset) for each in found.aborted_transactions or ()]
         fetched, before = MemoryRecords(bytes(found.records or b"")), offset
         while (batch := fetched.next_batch()) is not None:

@@ -26,6 +26,6 @@ def join(wire, member_id):
 def fetch(wire, member_id, topic_id):
     topics = [{"topic_id": topic_id, "partitions": [{}]}]
     limits = {"max_wait": LIMIT_S * 500, "min_bytes": 1, "max_records": 100}
-    answer = wire.ask(FETCH, 2, group_id="workers", member_id=member_id, topics=topics, **limits)
-    acquired = answer.responses[0].partitions[0].acquired_records
+    response = wire.ask(FETCH, 2, group_id="workers", member_id=member_id, topics=topics, **limits)
+    acquired = response.responses[0].partitions[0].acquired_records
     return [(each.first_offset, each.last_offset, each.delivery_count) for each in acquired]

@@ -12,8 +12,8 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.released.answers import Asker, advertised, name_of
 from tests.released.commands import Commands
+from tests.released.responses import Asker, advertised, name_of
 from tests.released.served import Served
 
 FOLDER = Path(__file__).parent / "tables"

@@ -15,8 +15,8 @@ import pytest
 
 from kbroker import testing
 from tests.released import archives
-from tests.released.answers import errors_of
 from tests.released.contents import contents
+from tests.released.responses import errors_of
 from tests.released.served import COMMAND, Served
 from tests.released.three_brokers import started, with_late
 from tests.released.wire import LIMIT_S, Wire

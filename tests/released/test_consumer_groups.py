@@ -22,9 +22,9 @@ JOIN = {"rebalance_timeout": 60_000, "topic_partitions": []}
 
 def beat(wire, member_id, epoch, **fields):
     fields = {"rebalance_timeout": -1, "subscribed_topic_names": None, "topic_partitions": None} | fields
-    answer = wire.ask(HEARTBEAT, 1, group_id="billing", member_id=member_id, member_epoch=epoch, **fields)
-    assert 0 == answer.error_code
-    return answer
+    response = wire.ask(HEARTBEAT, 1, group_id="billing", member_id=member_id, member_epoch=epoch, **fields)
+    assert 0 == response.error_code
+    return response
 
 
 def numbers(assignment):

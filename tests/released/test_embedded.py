@@ -21,10 +21,10 @@ PRODUCE, CREATE_TOPICS, DESCRIBE_CONFIGS = 0, 19, 32
 def send(broker, topic, *values, partition=0):
     part = {"index": partition, "records": batch_of(*((b"key", value, []) for value in values), timestamp=7)}
     with Wire(broker.bootstrap_servers) as wire:
-        answer = wire.ask(
+        response = wire.ask(
             PRODUCE, 9, acks=-1, timeout=30_000, topic_data=[{"name": topic, "partition_data": [part]}]
         )
-    assert not answer.responses[0].partition_responses[0].error_code
+    assert not response.responses[0].partition_responses[0].error_code
 
 
 @pytest.fixture(scope="module")

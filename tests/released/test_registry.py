@@ -23,11 +23,11 @@ def test_each_schema_keeps_its_id_its_guid_and_its_text(folder, next_id):
             api = Api(registry.url)
 
             for each in stored["registered"]:
-                answer = each["answer"]
+                response = each["answer"]
                 assert (
-                    answer
-                    == api.get(f"/schemas/ids/{answer['id']}")
-                    == api.get(f"/schemas/guids/{answer['guid']}")
+                    response
+                    == api.get(f"/schemas/ids/{response['id']}")
+                    == api.get(f"/schemas/guids/{response['guid']}")
                 )
-                assert answer == api.ok("POST", f"/subjects/{each['subject']}/versions", each["sent"])
+                assert response == api.ok("POST", f"/subjects/{each['subject']}/versions", each["sent"])
             assert next_id == api.register("new", '"double"')

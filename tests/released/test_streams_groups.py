@@ -32,9 +32,9 @@ JOIN = {"rebalance_timeout": 60_000, "topology": {"subtopologies": [COUNTING]}, 
 
 def beat(wire, member_id, epoch, **fields):
     fields = {"rebalance_timeout": -1, **dict.fromkeys(NO_TASKS)} | fields
-    answer = wire.ask(HEARTBEAT, 0, group_id="counting", member_id=member_id, member_epoch=epoch, **fields)
-    assert 0 == answer.error_code, answer
-    return answer
+    response = wire.ask(HEARTBEAT, 0, group_id="counting", member_id=member_id, member_epoch=epoch, **fields)
+    assert 0 == response.error_code, response
+    return response
 
 
 def numbers(tasks):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from tests.released import tables
-from tests.released.answers import Asker, advertised
+from tests.released.responses import Asker, advertised
 
 
 @pytest.mark.slow

@@ -39,13 +39,13 @@ class Wire:
     def __init__(self, address: str) -> None:
         host, _, port = address.rpartition(":")
         self._socket = socket.create_connection((host.strip("[]"), int(port)), timeout=LIMIT_S)
-        self._answers = self._socket.makefile("rb")
+        self._responses = self._socket.makefile("rb")
 
     def __enter__(self) -> Wire:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._answers.close()
+        self._responses.close()
         self._socket.close()
 
     def ask(self, key: int, version: int, /, **fields: Any) -> Any:
@@ -60,15 +60,15 @@ class Wire:
         self._socket.sendall(len(frame).to_bytes(4, "big") + frame)
 
         size = int.from_bytes(self._take(4), "big")
-        answer = self._take(size)
+        received = self._take(size)
         response = load_response_schema(key, version)
-        _, used = entity_reader(response.__header_schema__)(answer, 0)
-        found, rest = entity_reader(response)(answer, used)
+        _, used = entity_reader(response.__header_schema__)(received, 0)
+        found, rest = entity_reader(response)(received, used)
         assert size == used + rest, f"{size - used - rest} bytes too many"
         return found
 
     def _take(self, size: int) -> bytes:
-        taken = self._answers.read(size)
+        taken = self._responses.read(size)
         if len(taken) < size:
             raise ConnectionError("the broker closed the connection")
         return taken

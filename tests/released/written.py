@@ -13,9 +13,9 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from tests.released.answers import errors_of
 from tests.released.archives import keep
 from tests.released.contents import batches
+from tests.released.responses import errors_of
 from tests.released.served import Served
 from tests.released.wire import Record, Wire, batch_of
 
@@ -78,9 +78,9 @@ class Writer:
         self._wire = wire
 
     def _ask(self, key: int, version: int, **fields: Any) -> Any:
-        answer = self._wire.ask(key, version, timeout=TIMEOUT_MS, **fields)
-        assert not any(errors_of(answer)), answer
-        return answer
+        response = self._wire.ask(key, version, timeout=TIMEOUT_MS, **fields)
+        assert not any(errors_of(response)), response
+        return response
 
     def settings(self) -> None:
         """Topics, configs and quotas."""

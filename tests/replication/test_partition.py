@@ -59,14 +59,14 @@ def producer(sequence: int, *, pid: int = 7, epoch: int = 0) -> dict[str, int]:
 def test_acks_1_is_answered_when_written_and_acks_all_when_flushed(stand):
     stand.send("one", acks=WRITTEN)
     stand.send("all", acks=COMMITTED)
-    assert {} == stand.answers
+    assert {} == stand.responses
 
     stand.turn()
-    assert {"one": NONE} == stand.answers
+    assert {"one": NONE} == stand.responses
     assert (2, 0, 0) == (stand.log.written, stand.log.flushed, stand.partition.high_watermark)
 
     stand.flush()
-    assert {"one": NONE, "all": NONE} == stand.answers
+    assert {"one": NONE, "all": NONE} == stand.responses
     assert (2, 2) == (stand.log.flushed, stand.partition.high_watermark)
 
 
@@ -90,7 +90,7 @@ def test_without_fsync_written_records_are_committed():
 
     stand.turn()
 
-    assert {"all": NONE} == stand.answers
+    assert {"all": NONE} == stand.responses
     assert 1 == stand.partition.high_watermark
 
 
@@ -102,10 +102,10 @@ def test_records_appended_during_a_flush_wait_for_the_next_one(stand):
     stand.turn()
 
     stand.flush()
-    assert ({"first": NONE}, 1) == (stand.answers, stand.partition.high_watermark)
+    assert ({"first": NONE}, 1) == (stand.responses, stand.partition.high_watermark)
 
     stand.flush()
-    assert ({"first": NONE, "second": NONE}, 2) == (stand.answers, stand.partition.high_watermark)
+    assert ({"first": NONE, "second": NONE}, 2) == (stand.responses, stand.partition.high_watermark)
 
 
 def test_waiters_are_answered_in_the_order_of_their_offsets(stand):
@@ -113,7 +113,7 @@ def test_waiters_are_answered_in_the_order_of_their_offsets(stand):
         stand.send(name)
     stand.settle()
 
-    assert ["a", "b", "c"] == list(stand.answers)
+    assert ["a", "b", "c"] == list(stand.responses)
 
 
 @pytest.mark.parametrize("keep", ["none", "torn", "all"])
@@ -123,7 +123,7 @@ def test_a_crash_in_the_middle_of_a_flush_loses_nothing_that_was_answered(keep):
     stand.settle()
     stand.send("open")
     stand.turn()
-    assert {"kept": NONE} == stand.answers
+    assert {"kept": NONE} == stand.responses
 
     after = stand.crash(keep, epoch=1)
 
@@ -151,9 +151,9 @@ def test_a_duplicate_waits_for_its_original(stand):
     assert (first.base, first.end) == (again.base, again.end)
 
     stand.turn()
-    assert {} == stand.answers
+    assert {} == stand.responses
     stand.flush()
-    assert {"original": NONE, "again": NONE} == stand.answers
+    assert {"original": NONE, "again": NONE} == stand.responses
     assert [b"original"] == stand.values()
 
 
@@ -178,7 +178,7 @@ def test_a_duplicate_of_a_durable_batch_is_answered_in_the_same_turn(stand):
     stand.send("again", b"original", **producer(0))
     stand.turn()
 
-    assert NONE == stand.answers["again"]
+    assert NONE == stand.responses["again"]
     assert 1 == stand.log.end
 
 
@@ -188,7 +188,7 @@ def test_a_duplicate_of_a_batch_that_a_full_disk_took_back_fails_too(stand):
     full(stand)
     stand.turn()
 
-    assert {"original": STORAGE, "again": STORAGE} == stand.answers
+    assert {"original": STORAGE, "again": STORAGE} == stand.responses
     assert 0 == stand.log.end
 
 
@@ -205,7 +205,7 @@ def test_a_durable_duplicate_is_answered_once_those_before_it_have_timed_out(sta
     assert stand.partition.expire(stand.clock.monotonic())
     stand.turn()
 
-    assert {"original": NONE, "hangs": TIMED_OUT, "again": NONE} == stand.answers
+    assert {"original": NONE, "hangs": TIMED_OUT, "again": NONE} == stand.responses
 
 
 @pytest.mark.parametrize(
@@ -233,14 +233,14 @@ def test_a_deadline_answers_timed_out_and_the_late_success_is_never_told(stand):
     stand.turn()
     stand.clock.advance(999)
     assert stand.partition.expire(stand.clock.monotonic())
-    assert {} == stand.answers
+    assert {} == stand.responses
 
     stand.clock.advance(1)
     assert not stand.partition.expire(stand.clock.monotonic())
-    assert {"all": TIMED_OUT} == stand.answers
+    assert {"all": TIMED_OUT} == stand.responses
 
     stand.settle()
-    assert {"all": TIMED_OUT} == stand.answers
+    assert {"all": TIMED_OUT} == stand.responses
     assert (1, [b"all"]) == (stand.partition.high_watermark, stand.values())
 
 
@@ -254,7 +254,7 @@ def test_a_deadline_takes_its_own_waiter_and_leaves_the_others_in_order(stand):
     stand.partition.expire(stand.clock.monotonic())
     stand.settle()
 
-    assert [("b", TIMED_OUT), ("a", NONE), ("c", NONE)] == list(stand.answers.items())
+    assert [("b", TIMED_OUT), ("a", NONE), ("c", NONE)] == list(stand.responses.items())
 
 
 def test_the_timer_of_deadlines_is_asked_for_once_while_waiters_wait(stand):
@@ -300,10 +300,10 @@ def test_a_full_disk_fails_the_cut_batches_and_no_earlier_ones(stand):
     stand.send("cut too", acks=WRITTEN)
     full(stand)
     stand.turn()
-    assert {"cut": STORAGE, "cut too": STORAGE} == stand.answers
+    assert {"cut": STORAGE, "cut too": STORAGE} == stand.responses
 
     stand.flush()
-    assert NONE == stand.answers["before"]
+    assert NONE == stand.responses["before"]
     assert (1, [b"before"]) == (stand.partition.high_watermark, stand.values())
     assert STORAGE == refused(stand.send, "refused")
 
@@ -313,7 +313,7 @@ def test_a_batch_too_large_to_be_copied_is_refused_on_a_full_disk_with_what_wait
     full(stand)
 
     assert STORAGE == refused(stand.send, "large", b"x" * 20_000)
-    assert ({"small": STORAGE}, 0) == (stand.answers, stand.log.end)
+    assert ({"small": STORAGE}, 0) == (stand.responses, stand.log.end)
 
 
 def test_reused_offsets_do_not_answer_waiters_of_batches_taken_back(stand):
@@ -328,7 +328,7 @@ def test_reused_offsets_do_not_answer_waiters_of_batches_taken_back(stand):
     stand.wait("cut", appended)
     stand.settle()
 
-    assert {"cut": STORAGE, "other": NONE} == stand.answers
+    assert {"cut": STORAGE, "other": NONE} == stand.responses
     assert [b"other"] == stand.values()
 
 
@@ -339,7 +339,7 @@ def test_a_failed_fsync_answers_those_not_flushed_and_stops_writes(stand):
     stand.disk.fail = lambda what, path: errno.EIO if what == "sync" and path.endswith(".log") else None
     stand.settle()
 
-    assert {"before": NONE, "cut": STORAGE} == stand.answers
+    assert {"before": NONE, "cut": STORAGE} == stand.responses
     assert (1, 1) == (stand.log.end, stand.partition.high_watermark)
     assert STORAGE == refused(stand.send, "refused")
 
@@ -350,7 +350,7 @@ def test_a_partition_that_fails_an_assertion_stays_stopped(stand):
     stand.partition.watch(bell)
     stand.partition.failed(AssertionError("a promise"))
 
-    assert ({"a": STORAGE}, 1) == (stand.answers, bell.rings)
+    assert ({"a": STORAGE}, 1) == (stand.responses, bell.rings)
     stand.partition.lead(NODE, 9)
     assert STORAGE == refused(stand.send, "b")
     assert STORAGE == refused(stand.partition.check_epoch, -1)
@@ -368,9 +368,9 @@ def test_a_leader_of_the_next_epoch_keeps_its_waiters_and_tells_its_watchers(sta
     stand.partition.lead(NODE, 1)
     stand.wait("late", paused)
 
-    assert ({}, 1) == (stand.answers, bell.rings)
+    assert ({}, 1) == (stand.responses, bell.rings)
     stand.settle()
-    assert dict.fromkeys(["all", "one", "late"], ErrorCode.NONE) == stand.answers
+    assert dict.fromkeys(["all", "one", "late"], ErrorCode.NONE) == stand.responses
 
 
 def test_waiters_and_watchers_are_told_if_the_leader_has_missed_an_epoch(stand):
@@ -380,19 +380,19 @@ def test_waiters_and_watchers_are_told_if_the_leader_has_missed_an_epoch(stand):
     stand.partition.watch(bell)
     stand.partition.lead(NODE, 2)
 
-    assert {"all": NOT_LEADER, "one": NOT_LEADER} == stand.answers
+    assert {"all": NOT_LEADER, "one": NOT_LEADER} == stand.responses
     assert 1 == bell.rings
     stand.settle()
-    assert 2 == len(stand.answers)
+    assert 2 == len(stand.responses)
 
 
 def test_leading_the_same_epoch_again_ends_no_wait(stand):
     stand.send("all")
     stand.partition.lead(NODE, 0)
-    assert {} == stand.answers
+    assert {} == stand.responses
 
     stand.settle()
-    assert {"all": NONE} == stand.answers
+    assert {"all": NONE} == stand.responses
 
 
 def test_a_wait_for_a_batch_from_before_a_missed_epoch_fails_at_once(stand):
@@ -400,7 +400,7 @@ def test_a_wait_for_a_batch_from_before_a_missed_epoch_fails_at_once(stand):
     stand.partition.lead(NODE, 2)
     stand.wait("late", appended)
 
-    assert {"late": NOT_LEADER} == stand.answers
+    assert {"late": NOT_LEADER} == stand.responses
 
 
 def test_an_epoch_never_falls(stand):
@@ -416,15 +416,15 @@ def test_a_dropped_partition_tells_its_waiters_and_watchers(stand):
     late = stand.send("late", acks=0)
     stand.partition.watch(bell)
     stand.partition.drop(GONE)
-    assert ({"all": GONE, "one": GONE}, 1) == (stand.answers, bell.rings)
+    assert ({"all": GONE, "one": GONE}, 1) == (stand.responses, bell.rings)
 
     stand.wait("late", late)  # nobody looks after its deadline any more
-    assert GONE == stand.answers["late"]
+    assert GONE == stand.responses["late"]
     assert GONE == refused(stand.send, "more")
     assert GONE == refused(stand.partition.check_epoch, 0)
     assert GONE == refused(record_deletion.delete_records, stand.partition, 0, lambda low, error: None)
     stand.settle()
-    assert 3 == len(stand.answers)
+    assert 3 == len(stand.responses)
 
 
 def test_the_leader_epoch_is_in_the_batch_headers(stand):
@@ -504,7 +504,7 @@ def test_min_insync_replicas_is_capped_at_the_number_of_replicas(stand):
     stand.send("all")
     stand.settle()
 
-    assert {"all": NONE} == stand.answers
+    assert {"all": NONE} == stand.responses
 
 
 def test_log_append_time_is_stamped_and_told(stand):
@@ -596,7 +596,7 @@ def test_a_compressed_batch_that_is_recompressed_with_an_append_time_keeps_both(
 
     [batch] = stand.batches()
     assert (compression.LZ4, True, True) == (batch.codec, batch.is_log_append_time, batch.crc_ok)
-    assert {"a": NONE, "again": NONE} == stand.answers
+    assert {"a": NONE, "again": NONE} == stand.responses
 
 
 def test_transactional_batches_are_refused(stand):
@@ -674,7 +674,7 @@ def test_a_batch_validated_in_slices_is_stored_like_any_other(stand):
     stand.settle()
 
     assert (0, STEP_RECORDS + 1) == (appended.base, appended.end)
-    assert ({"big": NONE}, values) == (stand.answers, stand.values())
+    assert ({"big": NONE}, values) == (stand.responses, stand.values())
 
 
 def test_a_partition_dropped_between_two_slices_stores_nothing(stand):
@@ -982,7 +982,7 @@ def test_a_duplicate_that_waited_behind_a_batch_is_answered_when_that_batch_is_t
 
     stand.settle()
 
-    assert {"first": NONE, "second": STORAGE, "first again": NONE} == stand.answers
+    assert {"first": NONE, "second": STORAGE, "first again": NONE} == stand.responses
 
 
 @pytest.mark.skipif(is_compiled(), reason="stands in for a compiled class")

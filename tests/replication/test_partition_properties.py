@@ -113,7 +113,7 @@ class History:
         log, partition = self.stand.log, self.stand.partition
         assert log.start <= partition.high_watermark <= log.flushed <= log.written <= log.end
         found = {each.offset: each.value for each in self.stand.records()}
-        for name, code in self.stand.answers.items():
+        for name, code in self.stand.responses.items():
             if name in self.sent and code == NONE:
                 base, value, acks = self.sent.pop(name)
                 assert value == found[base]

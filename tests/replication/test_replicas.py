@@ -100,7 +100,7 @@ def test_partitions_of_a_deleted_topic_are_dropped_and_tell_their_waiters(hosted
     partition.watch(bell)
     hosted.do(DeleteTopics([topic.id]))
 
-    assert [("a", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)] == hosted.answers
+    assert [("a", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)] == hosted.responses
     assert (1, 0, None) == (bell.rings, len(hosted.partitions), hosted.partitions.get("orders", 0))
     assert hosted.partitions.by_id(topic.id.bytes, 0) is None
     hosted.broker.settle()
@@ -127,7 +127,7 @@ def test_a_topic_made_again_under_the_same_name_never_shows_old_records(hosted, 
     hosted.broker.clock.advance(60_000)
     hosted.broker.settle()
 
-    assert ("new", ErrorCode.NONE) == hosted.answers[-1]
+    assert ("new", ErrorCode.NONE) == hosted.responses[-1]
     region = partition.read(0, 1000, at_least_one=True)
     assert b"new" in region_bytes(region)
     assert b"old" not in region_bytes(region)
@@ -207,7 +207,7 @@ def test_a_new_registration_and_a_floor_raise_the_epochs_of_open_partitions(host
     )
 
     assert (1, 9) == (first.leader_epoch, second.leader_epoch)
-    assert [("later epoch", ErrorCode.NOT_LEADER_OR_FOLLOWER)] == hosted.answers
+    assert [("later epoch", ErrorCode.NOT_LEADER_OR_FOLLOWER)] == hosted.responses
     hosted.do(RaiseEpochs([EpochFloor(topic.id, 0, 4)]))
     assert (4, 9) == (first.leader_epoch, second.leader_epoch)
 
@@ -225,8 +225,8 @@ def test_the_timer_of_deadlines_runs_only_while_waiters_wait(hosted):
 
     for expected in ([], ["soon"], ["soon"], ["soon", "later"]):
         hosted.broker.clock.advance(500)
-        assert expected == [name for name, code in hosted.answers]
-    assert {ErrorCode.REQUEST_TIMED_OUT} == {code for _, code in hosted.answers}
+        assert expected == [name for name, code in hosted.responses]
+    assert {ErrorCode.REQUEST_TIMED_OUT} == {code for _, code in hosted.responses}
     assert [] == hosted.broker.clock.timers
 
 
@@ -235,18 +235,21 @@ def test_a_wait_that_begins_while_deadlines_expire_gets_its_deadline_too(hosted)
     hosted.create("orders", 2)
     first, second = hosted.get("orders", 0), hosted.get("orders", 1)
 
-    def answered(code: ErrorCode) -> None:
-        hosted.answers.append(("first", code))
+    def on_stored(code: ErrorCode) -> None:
+        hosted.responses.append(("first", code))
         hosted.send(second, "second", timeout_ms=100)
 
     raw = batch(b"a", timestamp=hosted.broker.clock.now_ms)
-    first.when_stored(first.append(memoryview(bytearray(raw.view)), COMMITTED), COMMITTED, 100, answered)
+    first.when_stored(first.append(memoryview(bytearray(raw.view)), COMMITTED), COMMITTED, 100, on_stored)
     hosted.broker.turn.run()
     hosted.broker.clock.advance(500)
     hosted.broker.turn.run()
     hosted.broker.clock.advance(500)
 
-    assert [("first", ErrorCode.REQUEST_TIMED_OUT), ("second", ErrorCode.REQUEST_TIMED_OUT)] == hosted.answers
+    assert [
+        ("first", ErrorCode.REQUEST_TIMED_OUT),
+        ("second", ErrorCode.REQUEST_TIMED_OUT),
+    ] == hosted.responses
 
 
 def test_a_waiter_that_raises_at_its_deadline_does_not_stop_the_others(hosted, caplog):
@@ -264,7 +267,7 @@ def test_a_waiter_that_raises_at_its_deadline_does_not_stop_the_others(hosted, c
 
     hosted.broker.clock.advance(500)
 
-    assert {"0", "1", "2"} == {name for name, code in hosted.answers}
+    assert {"0", "1", "2"} == {name for name, code in hosted.responses}
     assert 3 == len(caplog.records)
     assert not any(hosted.get("orders", index).waiters.has_deadlines for index in range(3))
     assert [] == hosted.broker.clock.timers
@@ -285,11 +288,11 @@ def test_a_partition_whose_deadlines_raise_is_asked_again(hosted, monkeypatch):
     with monkeypatch.context() as broken:
         broken.setattr(Partition, "expire", expire)
         hosted.broker.clock.advance(500)
-    assert ["b"] == [name for name, code in hosted.answers]
+    assert ["b"] == [name for name, code in hosted.responses]
 
     hosted.broker.clock.advance(500)
 
-    assert ["b", "a"] == [name for name, code in hosted.answers]
+    assert ["b", "a"] == [name for name, code in hosted.responses]
 
 
 def test_a_stop_answers_waiters_and_ends_the_timer(hosted):
@@ -297,7 +300,7 @@ def test_a_stop_answers_waiters_and_ends_the_timer(hosted):
     hosted.send(hosted.get("orders"), "a")
     hosted.partitions.stop()
 
-    assert [("a", ErrorCode.NOT_LEADER_OR_FOLLOWER)] == hosted.answers
+    assert [("a", ErrorCode.NOT_LEADER_OR_FOLLOWER)] == hosted.responses
     assert [] == hosted.broker.clock.timers
 
 
@@ -354,7 +357,7 @@ def test_all_partitions_of_a_large_topic_are_dropped_in_the_turn_of_its_deletion
     hosted.do(DeleteTopics([topic.id]))
 
     assert {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == {each.gone for each in partitions}
-    assert [("last", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)] == hosted.answers
+    assert [("last", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)] == hosted.responses
     assert hosted.partitions.if_open("orders", len(partitions) - 1) is None
     assert hosted.partitions.by_id(topic.id.bytes, len(partitions) - 2) is None
 

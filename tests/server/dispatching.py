@@ -57,5 +57,5 @@ class House:
     def send(self, message: Any, version: int, correlation_id: int = 1, client_id: str | None = "me") -> None:
         self.wire.arrive(b"".join(encode_request(message, version, correlation_id, client_id)))
 
-    def answers(self, cls: Any, version: int) -> list[tuple[int, Any]]:
-        return [decode_response(cls, version, memoryview(answer)) for answer in self.wire.answers()]
+    def responses(self, cls: Any, version: int) -> list[tuple[int, Any]]:
+        return [decode_response(cls, version, memoryview(frame)) for frame in self.wire.responses()]

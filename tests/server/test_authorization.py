@@ -202,9 +202,9 @@ def test_the_offset_of_a_denied_topic_is_not_shown(stage, version):
     group_requests.committed(at)
     set_acls(stage.admin, allow("ALL", "GROUP", "*"))
 
-    answer = stage.anne.ask(acl_probes.fetching_offsets(version, at), version)
+    response = stage.anne.ask(acl_probes.fetching_offsets(version, at), version)
 
-    [told] = (answer.topics or answer.groups[0].topics)[0].partitions
+    [told] = (response.topics or response.groups[0].topics)[0].partitions
     assert (DENIED, -1, "") == (told.error_code, told.committed_offset, told.metadata)
 
 
@@ -364,9 +364,9 @@ def test_invalid_acls_are_refused_one_by_one(stage):
         {"principal": "anne"},
     ]
 
-    answer = stage.admin.ask(creating(good, *(good._replace(**fault) for fault in faults), good), 3)
+    response = stage.admin.ask(creating(good, *(good._replace(**fault) for fault in faults), good), 3)
 
-    assert [0, *[ErrorCode.INVALID_REQUEST] * len(faults), 0] == error_codes(answer)
+    assert [0, *[ErrorCode.INVALID_REQUEST] * len(faults), 0] == error_codes(response)
     assert [ErrorCode.INVALID_REQUEST] == errors(stage.admin.ask(deleting(operation=99), 3))
     assert {good} == listed(stage.admin)
 

@@ -126,10 +126,10 @@ def test_many_requests_at_once_are_all_answered(connect):
     sender = threading.Thread(target=client.send_bytes, args=(data,), daemon=True)
     sender.start()
 
-    answers = [client.receive_frame() for _ in range(count)]
+    responses = [client.receive_frame() for _ in range(count)]
 
     sender.join(LIMIT_S)
-    assert list(range(count)) == [int.from_bytes(answer[:4], "big") for answer in answers if answer]
+    assert list(range(count)) == [int.from_bytes(response[:4], "big") for response in responses if response]
 
 
 # -- records
@@ -154,9 +154,9 @@ def bomb(kind: str) -> bytes:
 def test_what_does_not_decompress_within_bounds_is_refused_and_not_stored(connect, client, topic, kind):
     client.create(topic, max_message_bytes=8 * MIB)
 
-    answer = client.ask(produce_request(topic, bomb(kind)), 9).responses[0].partition_responses[0]
+    response = client.ask(produce_request(topic, bomb(kind)), 9).responses[0].partition_responses[0]
 
-    assert answer.error_code in (
+    assert response.error_code in (
         ErrorCode.MESSAGE_TOO_LARGE,
         ErrorCode.INVALID_RECORD,
         ErrorCode.CORRUPT_MESSAGE,
@@ -170,9 +170,9 @@ def test_records_that_are_not_compressed_as_they_say_are_refused(client, topic, 
     client.create(topic)
     plain = build_batch([record(b"v%d" % number, timestamp=0) for number in range(3)])
 
-    answer = client.ask(produce_request(topic, with_fields(plain, attributes=codec)), 9)
+    response = client.ask(produce_request(topic, with_fields(plain, attributes=codec)), 9)
 
-    assert answer.responses[0].partition_responses[0].error_code in (
+    assert response.responses[0].partition_responses[0].error_code in (
         ErrorCode.INVALID_RECORD,
         ErrorCode.CORRUPT_MESSAGE,
         ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
@@ -185,9 +185,9 @@ def test_no_record_with_a_malformed_field_is_stored(client, topic, codec):
     client.create(topic)
 
     for name, (fields, _) in MALFORMED_RECORDS.items():
-        answer = client.ask(produce_request(topic, with_odd_record(fields, 1, 3, codec)), 9)
+        response = client.ask(produce_request(topic, with_odd_record(fields, 1, 3, codec)), 9)
 
-        assert ErrorCode.INVALID_RECORD == answer.responses[0].partition_responses[0].error_code, name
+        assert ErrorCode.INVALID_RECORD == response.responses[0].partition_responses[0].error_code, name
     assert [] == stored(client, topic)
 
 
@@ -198,8 +198,8 @@ def test_no_damage_of_one_byte_is_stored(client, topic):
     for at in range(len(good)):
         damaged = bytearray(good)
         damaged[at] ^= 0x55
-        answer = client.ask(produce_request(topic, bytes(damaged)), 9)
-        code = answer.responses[0].partition_responses[0].error_code
+        response = client.ask(produce_request(topic, bytes(damaged)), 9)
+        code = response.responses[0].partition_responses[0].error_code
         # the leader epoch is the broker's to write; nothing else may differ from what the CRC or the lengths say
         assert (code == 0) == (12 <= at < 16), at
 

@@ -11,7 +11,7 @@ from kbroker.config import Settings
 from kbroker.errors import ProtocolError
 from kbroker.net.buffers import Budget, Buffers
 from kbroker.net.connection import Connection
-from kbroker.net.responses import UNANSWERED_MAX, Slot
+from kbroker.net.responses import PENDING_REQUESTS_MAX, Slot
 from kbroker.net.split_frame import FRAME_BYTES_PER_SECOND_MIN, FRAME_CHECK_SECONDS, FRAME_SECONDS_MAX
 from kbroker.protocol.codec import decode
 from kbroker.protocol.messages.metadata import MetadataRequest
@@ -50,7 +50,7 @@ class House:
         self.clock = ManualClock()
         self.turn = Turn()
         self.net = FakeNet()
-        self.answer: object = None
+        self.response: object = None
         self.dispatcher = SimpleNamespace(on_frame=self._on_frame, on_close=lambda connection: None)
         self.buffers = Buffers(Budget(-1))
         self.connections = Connections(
@@ -64,10 +64,10 @@ class House:
         )
 
     def _on_frame(self, connection: Connection, view: memoryview, start: int, end: int) -> None:
-        if isinstance(self.answer, Exception):
-            raise self.answer
-        if self.answer is not None:
-            connection.responses.put(self.answer)
+        if isinstance(self.response, Exception):
+            raise self.response
+        if self.response is not None:
+            connection.responses.put(self.response)
 
     def connect(self, ip: str = "10.0.0.1", port: int = 1234, secure: object = None) -> FakeSocket:
         sock = FakeSocket()
@@ -249,7 +249,7 @@ def test_a_silent_connection_is_closed_after_its_time():
 
 def test_a_connection_that_sends_now_and_then_is_not_idle():
     house = House()
-    house.answer = b"answer"
+    house.response = b"answer"
     sock = house.connect()
 
     for _ in range(10):
@@ -261,7 +261,7 @@ def test_a_connection_that_sends_now_and_then_is_not_idle():
 
 def test_a_client_that_waits_for_a_response_is_not_idle():
     house = House()
-    house.answer = Slot()
+    house.response = Slot()
     sock = house.connect()
     house.arrive(sock, frame(b"0123456789"))
 
@@ -272,7 +272,7 @@ def test_a_client_that_waits_for_a_response_is_not_idle():
 
 def test_a_client_that_does_not_read_its_response_is_idle():
     house = House()
-    house.answer = b"answer"
+    house.response = b"answer"
     sock = house.connect()
     sock.room = 0
     house.arrive(sock, frame(b"0123456789"))
@@ -319,9 +319,9 @@ def test_a_request_that_we_do_not_read_is_not_slow_unless_its_client_takes_no_an
     house = House()
     sock = house.connect()
     sock.room = 1 << 20 if takes else 0
-    for number in range(UNANSWERED_MAX):
-        house.answer = b"answer" if number == 0 and not takes else Slot()
-        half = frame(bytes(100))[:50] if number == UNANSWERED_MAX - 1 else b""
+    for number in range(PENDING_REQUESTS_MAX):
+        house.response = b"answer" if number == 0 and not takes else Slot()
+        half = frame(bytes(100))[:50] if number == PENDING_REQUESTS_MAX - 1 else b""
         house.arrive(sock, frame(b"0123456789") + half)
     assert not house.net.reads(sock)
 
@@ -339,7 +339,7 @@ def lines(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 def test_a_client_that_breaks_the_protocol_is_logged_once(caplog):
     house = House()
-    house.answer = ProtocolError("not what we speak")
+    house.response = ProtocolError("not what we speak")
 
     house.arrive(house.connect(), frame(b"0123456789"))
 
@@ -391,7 +391,7 @@ def test_a_request_with_too_many_elements_is_logged_with_its_limit(caplog):
     with pytest.raises(ProtocolError) as refused:
         decode(MetadataRequest, 1, (1_000_001).to_bytes(4) + bytes(2_000_002))
     house = House()
-    house.answer = refused.value
+    house.response = refused.value
 
     house.arrive(house.connect(), frame(b"0123456789"))
 
@@ -402,7 +402,7 @@ def test_a_request_with_too_many_elements_is_logged_with_its_limit(caplog):
 
 def test_log_lines_of_many_broken_clients_are_limited(caplog):
     house = House()
-    house.answer = ProtocolError("no")
+    house.response = ProtocolError("no")
 
     for _ in range(500):
         house.arrive(house.connect(), frame(b"0123456789"))
@@ -415,7 +415,7 @@ def test_log_lines_of_many_broken_clients_are_limited(caplog):
 
 def test_an_ipv6_peer_is_written_in_brackets(caplog):
     house = House()
-    house.answer = ProtocolError("no")
+    house.response = ProtocolError("no")
 
     house.arrive(house.connect("fe80::1"), frame(b"0123456789"))
 

@@ -69,9 +69,14 @@ class Producers(Stand):
         self.house.settle()
         wire.run()
         self.house.settle()
-        responses = [decode_response(ProduceResponse, 9, memoryview(frame))[1] for frame in wire.answers()]
-        answers = [each for response in responses for each in response.responses[0].partition_responses]
-        return [ErrorCode(each.error_code).name if each.error_code else each.base_offset for each in answers]
+        responses = [decode_response(ProduceResponse, 9, memoryview(frame))[1] for frame in wire.responses()]
+        partition_responses = [
+            each for response in responses for each in response.responses[0].partition_responses
+        ]
+        return [
+            ErrorCode(each.error_code).name if each.error_code else each.base_offset
+            for each in partition_responses
+        ]
 
 
 @pytest.fixture

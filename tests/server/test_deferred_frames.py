@@ -28,12 +28,12 @@ def large(size: int = DECODED_SIZE_MIN) -> bytes:
     return b"".join(pieces(DescribeConfigsRequest(resources=[resource] * 2000), 1))
 
 
-def serve(stand: Stand, wires, answers: int) -> int:
+def serve(stand: Stand, wires, responses: int) -> int:
     """Go on until each connection has so many answers. Return the most requests that were decoded at a time."""
     most = 0
     for _ in range(TURNS_MAX):
         most = max(most, len(stand.house.loop.driver.running))
-        if all(len(wire.answers()) == answers for wire in wires):
+        if all(len(wire.responses()) == responses for wire in wires):
             return most
         stand.house.step()
         for wire in wires:
@@ -50,10 +50,10 @@ def test_large_requests_are_decoded_one_after_the_other_and_answered_in_order(st
     for wire in wires:
         wire.arrive(request[first_read:] + SMALL + SMALL[:2], SMALL[2:])
 
-    assert 1 == serve(stand, wires, answers=4)
+    assert 1 == serve(stand, wires, responses=4)
 
     assert [[False, True, False, False]] * 3 == [
-        [len(each) > size for each in wire.answers()] for wire in wires
+        [len(each) > size for each in wire.responses()] for wire in wires
     ]
     assert LIMIT == stand.buffers.budget.left
 
@@ -64,7 +64,7 @@ def test_the_answers_to_many_refused_batches_count_until_they_are_encoded(stand)
     for wire in wires:
         wire.arrive(*pieces(request, 8))
 
-    assert 1 == serve(stand, wires, answers=1)
+    assert 1 == serve(stand, wires, responses=1)
 
 
 def test_a_small_request_and_a_usual_produce_pass_a_request_that_waits(stand):
@@ -76,8 +76,8 @@ def test_a_small_request_and_a_usual_produce_pass_a_request_that_waits(stand):
     batch = build_batch([record(bytes(2 * DECODED_SIZE_MIN), timestamp=1)])
     producer.arrive(*pieces(produce_request("t", batch), 9))
 
-    assert (1, 1) == (len(small.answers()), stand.house.partitions.get("t", 0).log.end)
-    assert ([], False) == (first.answers(), waiting.net.reads(waiting.sock))
+    assert (1, 1) == (len(small.responses()), stand.house.partitions.get("t", 0).log.end)
+    assert ([], False) == (first.responses(), waiting.net.reads(waiting.sock))
 
 
 def test_a_request_that_waits_is_not_taken_for_a_slow_one(stand):
@@ -95,5 +95,5 @@ def test_a_connection_that_closes_while_its_request_waits_holds_up_no_other(stan
 
     gone.connection.close()
 
-    assert 1 == serve(stand, [first, last], answers=1)
+    assert 1 == serve(stand, [first, last], responses=1)
     assert LIMIT == stand.buffers.budget.left

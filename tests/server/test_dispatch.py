@@ -29,7 +29,7 @@ def test_a_handler_gets_the_request_with_its_clients_identity(client_id, version
     [(call, request)] = house.calls
     assert (version, client_id or None) == (call.version, call.client_id or None)
     assert request.topics is None
-    assert [77] == [correlation for correlation, _ in house.answers(MetadataResponse, version)]
+    assert [77] == [correlation for correlation, _ in house.responses(MetadataResponse, version)]
 
 
 def test_the_client_id_of_the_latest_request_counts():
@@ -58,7 +58,7 @@ def test_tagged_fields_of_a_header_are_skipped():
 
     house.wire.arrive(frame(header + b"\0\0\0\0\0"))
 
-    assert [5] == [correlation for correlation, _ in house.answers(MetadataResponse, 9)]
+    assert [5] == [correlation for correlation, _ in house.responses(MetadataResponse, 9)]
 
 
 @pytest.mark.parametrize(
@@ -89,11 +89,11 @@ def test_a_header_that_is_cut_is_not_read_from_what_came_before_it():
     """The receive buffer is shared: behind a short frame lie the bytes of an earlier, longer one."""
     house = House()
     house.send(ApiVersionsRequest(), 0, 1, "me")
-    assert 1 == len(house.wire.answers())
+    assert 1 == len(house.wire.responses())
 
     house.wire.arrive(frame(b"\0\x12\0\x00\0\0\0\x05\0\x02"))
 
-    assert 1 == len(house.wire.answers())
+    assert 1 == len(house.wire.responses())
     assert isinstance(house.wire.ends[0], ProtocolError)
 
 
@@ -119,13 +119,13 @@ def test_api_versions_of_an_unknown_version_is_answered_in_v0_and_the_connection
     )
     house.send(ApiVersionsRequest(client_software_name="a", client_software_version="1"), 3, 8)
 
-    first = decode_response(ApiVersionsResponse, 0, memoryview(house.wire.answers()[0]))
+    first = decode_response(ApiVersionsResponse, 0, memoryview(house.wire.responses()[0]))
     assert 7 == first[0]
     assert ErrorCode.UNSUPPORTED_VERSION == first[1].error_code
     assert [(18, 0, 4)] == [
         (key.api_key, key.min_version, key.max_version) for key in first[1].api_keys if key.api_key == 18
     ]
-    assert 2 == len(house.wire.answers())
+    assert 2 == len(house.wire.responses())
     assert [] == house.wire.ends
 
 
@@ -177,12 +177,12 @@ def test_an_answer_that_comes_later_keeps_its_place():
     house = House(handler)
     house.send(MetadataRequest(topics=None, allow_auto_topic_creation=True), 9, 1)
     house.send(MetadataRequest(topics=None, allow_auto_topic_creation=False), 9, 2)
-    assert [] == house.wire.answers()
+    assert [] == house.wire.responses()
 
     house.wire.step(lambda: slots[0].fill(MetadataResponse(cluster_id="first")))
 
     assert [(1, "first"), (2, "second")] == [
-        (correlation, answer.cluster_id) for correlation, answer in house.answers(MetadataResponse, 9)
+        (correlation, response.cluster_id) for correlation, response in house.responses(MetadataResponse, 9)
     ]
 
 
@@ -196,18 +196,18 @@ def test_an_answer_given_before_the_handler_returns_is_sent():
     house.send(MetadataRequest(topics=None), 9, 4)
 
     assert [(4, "here")] == [
-        (number, answer.cluster_id) for number, answer in house.answers(MetadataResponse, 9)
+        (number, response.cluster_id) for number, response in house.responses(MetadataResponse, 9)
     ]
 
 
 def test_no_response_is_no_bytes_and_the_next_is_answered():
-    answers = iter([NO_RESPONSE, MetadataResponse()])
-    house = House(lambda call, request: next(answers))
+    responses = iter([NO_RESPONSE, MetadataResponse()])
+    house = House(lambda call, request: next(responses))
 
     house.send(MetadataRequest(topics=None), 9, 1)
     house.send(MetadataRequest(topics=None), 9, 2)
 
-    assert [2] == [number for number, _ in house.answers(MetadataResponse, 9)]
+    assert [2] == [number for number, _ in house.responses(MetadataResponse, 9)]
 
 
 @pytest.mark.parametrize("kind", ["message", "slot", "filled slot", "nothing"])
@@ -220,8 +220,8 @@ def test_a_handler_that_pauses_may_return_anything_a_plain_one_may(kind):
             slot.fill(MetadataResponse(cluster_id="async"))
         return {"message": MetadataResponse(cluster_id="async"), "nothing": NO_RESPONSE}.get(kind, slot)
 
-    answers = iter([later(), MetadataResponse(cluster_id="next")])
-    house = House(lambda call, request: next(answers))
+    responses = iter([later(), MetadataResponse(cluster_id="next")])
+    house = House(lambda call, request: next(responses))
     house.send(MetadataRequest(topics=None), 9, 1)
     house.send(MetadataRequest(topics=None), 9, 2)
 
@@ -231,7 +231,9 @@ def test_a_handler_that_pauses_may_return_anything_a_plain_one_may(kind):
     house.wire.run()
 
     expected = [(2, "next")] if kind == "nothing" else [(1, "async"), (2, "next")]
-    assert expected == [(number, answer.cluster_id) for number, answer in house.answers(MetadataResponse, 9)]
+    assert expected == [
+        (number, response.cluster_id) for number, response in house.responses(MetadataResponse, 9)
+    ]
 
 
 # -- what fails
@@ -265,8 +267,8 @@ def test_what_a_handler_lets_escape_closes_the_connection_with_one_line(handler,
 
 
 def test_an_answer_that_does_not_encode_closes_the_connection():
-    for answer in (MetadataResponse(cluster_id=object()), MetadataResponse(controller_id=1 << 40)):  # type: ignore[arg-type]
-        house = House(lambda call, request, answer=answer: answer)
+    for response in (MetadataResponse(cluster_id=object()), MetadataResponse(controller_id=1 << 40)):  # type: ignore[arg-type]
+        house = House(lambda call, request, response=response: response)
 
         house.send(MetadataRequest(topics=None), 9)
 
@@ -331,7 +333,7 @@ def test_a_connection_keeps_close_callbacks_of_unanswered_requests_only():
         house.send(MetadataRequest(topics=None), 9)
         house.wire.step(lambda: slots[-1].fill(MetadataResponse()))
 
-    assert 1000 == len(house.wire.answers())
+    assert 1000 == len(house.wire.responses())
     assert len(house.peer.lost or ()) <= 1
 
 
@@ -371,4 +373,4 @@ def test_describe_cluster_goes_by_its_own_version_range():
 
     house.send(DescribeClusterRequest(), 1, 3)
 
-    assert [3] == [number for number, _ in house.answers(DescribeClusterResponse, 1)]
+    assert [3] == [number for number, _ in house.responses(DescribeClusterResponse, 1)]

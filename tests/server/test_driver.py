@@ -184,7 +184,7 @@ def test_the_response_to_many_items_is_encoded_in_steps_before_the_next_request_
         turns += 1
     house.wire.run()
 
-    assert (4, 2) == (turns, len(house.wire.answers()))
+    assert (4, 2) == (turns, len(house.wire.responses()))
 
 
 def test_a_slot_for_few_items_lets_the_next_request_be_read():
@@ -196,7 +196,7 @@ def test_a_slot_for_few_items_lets_the_next_request_be_read():
     house.loop.finish()
     house.wire.run()
 
-    assert (2, []) == (len(house.calls), house.wire.answers())
+    assert (2, []) == (len(house.calls), house.wire.responses())
 
 
 def test_a_handler_goes_on_when_its_connection_ends_but_its_response_is_not_encoded():
@@ -242,7 +242,7 @@ def test_the_steps_of_a_handler_count_for_its_quota_and_its_pauses_do_not():
     house.loop.finish()
     house.wire.run()
 
-    [(_, response)] = house.answers(MetadataResponse, 9)
+    [(_, response)] = house.responses(MetadataResponse, 9)
     assert 500 == response.throttle_time_ms
 
 

@@ -18,8 +18,8 @@ from kbroker.protocol.messages.fetch import (
     ReplicaState,
 )
 from kbroker.server.apis import APIS
-from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS
 from kbroker.server.fetch_decoder import FIRST_WITH_REPLICA_STATE, LAST_VERSION, SmallRequest, decode_small
+from kbroker.server.fetch_responses import FIRST_WITH_TOPIC_IDS
 from tests.support.fuzzing import ROUNDS, SEED, mutated
 
 TOPIC = b"t" * 16

@@ -44,10 +44,10 @@ def test_q39_a_new_member_is_sent_back_with_an_id_and_only_the_leader_gets_the_m
     a.send_join()
     b.send_join()
 
-    answers = [member.joined() for member in (a, b, c)]
-    assert [a.member_id] * 3 == [answer.leader for answer in answers]
+    responses = [member.joined() for member in (a, b, c)]
+    assert [a.member_id] * 3 == [response.leader for response in responses]
     assert [sorted([a.member_id, b.member_id, c.member_id]), [], []] == [
-        sorted(member.member_id for member in answer.members) for answer in answers
+        sorted(member.member_id for member in response.members) for response in responses
     ]
 
 
@@ -241,17 +241,17 @@ def test_q44_a_static_leader_that_comes_back_gets_a_new_id_and_no_rebalance(grou
     a.member_id = ""
 
     a.send_join(version=version)
-    answer = a.joined()
+    response = a.joined()
 
     assert (0, generation, "Stable") == (
-        answer.error_code,
-        answer.generation_id,
+        response.error_code,
+        response.generation_id,
         group.describe().group_state,
     )
     assert before != a.member_id
     assert (a.member_id if version == 9 else before, version == 9) == (
-        answer.leader,
-        answer.skip_assignment,
+        response.leader,
+        response.skip_assignment,
     )
 
 

@@ -51,9 +51,9 @@ def values(stand: Stand) -> list[bytes]:
 def base_offset(frame: bytes) -> int:
     _, response = decode_response(ProduceResponse, 9, memoryview(frame))
     [topic] = response.responses
-    [answer] = topic.partition_responses
-    assert 0 == answer.error_code
-    return answer.base_offset
+    [sent] = topic.partition_responses
+    assert 0 == sent.error_code
+    return sent.base_offset
 
 
 def test_a_batch_that_is_checked_in_slices_is_not_copied_beyond_the_budget(stand):
@@ -84,7 +84,7 @@ def test_others_that_would_exceed_the_budget_meanwhile_are_not_read_from(stand):
 
     assert [b"a"] * RECORDS + [b"b"] * RECORDS + [b"c"] * RECORDS == values(stand)
     assert [0, RECORDS, 2 * RECORDS] == [
-        base_offset(frame) for wire in (first, second, third) for frame in wire.answers()
+        base_offset(frame) for wire in (first, second, third) for frame in wire.responses()
     ]
     assert LIMIT == stand.buffers.budget.left
 
@@ -124,4 +124,4 @@ def test_a_large_request_counts_in_the_budget_until_it_is_answered(stand):
     assert len(b"".join(encode(request, 8))) // 2 < LIMIT - stand.buffers.budget.left
     stand.finish()
     assert LIMIT == stand.buffers.budget.left
-    assert 1 == len(wire.answers())
+    assert 1 == len(wire.responses())

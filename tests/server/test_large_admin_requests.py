@@ -332,11 +332,11 @@ def quorum(*topics: tuple[str, int]) -> DescribeQuorumRequest:
 async def test_describe_quorum_of_many_unknown_partitions_limits_its_error_messages(served):
     response = await served.ask(quorum(("__cluster_metadata", 1), ("t", MANY)), 2)
 
-    answers = [each for topic in response.topics for each in topic.partitions]
-    assert [0, *range(MANY)] == [each.partition_index for each in answers]
-    assert {UNKNOWN} == {each.error_code for each in answers}
+    responses = [each for topic in response.topics for each in topic.partitions]
+    assert [0, *range(MANY)] == [each.partition_index for each in responses]
+    assert {UNKNOWN} == {each.error_code for each in responses}
     assert [True] * MESSAGES_MAX + [False] * (MANY + 1 - MESSAGES_MAX) == [
-        bool(each.error_message) for each in answers
+        bool(each.error_message) for each in responses
     ]
     assert ([], ["__cluster_metadata", "t"]) == (
         response.nodes,

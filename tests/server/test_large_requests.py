@@ -343,7 +343,7 @@ async def test_many_partitions_are_waited_for(wide):
     request = waiting()
     wide.begin(request, 11)
     await turns(wide)
-    assert [] == wide.wire.answers()
+    assert [] == wide.wire.responses()
 
     wide.house.produce("w", b"a", partition=MANY - 1)
     await wide.finish()
@@ -383,7 +383,7 @@ async def test_a_fetch_session_of_many_partitions_can_be_continued(wide):
 
     again = {"session_id": opened.session_id, "topics": [], "min_bytes": 1}
     wide.wire.arrive(*pieces(FetchRequest(session_epoch=1, **again), 11))
-    [frame] = wide.wire.answers()
+    [frame] = wide.wire.responses()
     small = decode_response(RESPONSES[1], 11, memoryview(frame))[1]
     wide.wire.sock.sent.clear()
     forgotten = [ForgottenTopic(topic="w", partitions=[*range(8, MANY)])]
@@ -407,7 +407,7 @@ async def test_a_session_is_not_found_by_others_during_its_large_fetch(wide):
 
     def ask_elsewhere(wire: Wire, **fields: Any) -> Any:
         wire.arrive(*pieces(FetchRequest(topics=[], **fields), 11))
-        [frame] = wire.answers()
+        [frame] = wire.responses()
         wire.sock.sent.clear()
         return decode_response(RESPONSES[1], 11, memoryview(frame))[1]
 

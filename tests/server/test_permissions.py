@@ -232,10 +232,10 @@ def test_a_request_needs_no_other_permission(stage, row):
             if row.key == 20:
                 at = at._replace(name=(name := f"{stage.open.name}-deleted"), id=stage.admin.create(name))
 
-            answer = exchange(stage, row, version, at)
+            response = exchange(stage, row, version, at)
 
-            assert set() == answer.denials, version
-            assert row.lists is None or row.lists(at).encode() in answer.received, version
+            assert set() == response.denials, version
+            assert row.lists is None or row.lists(at).encode() in response.received, version
 
 
 @with_each_right(lambda row, right: not is_filter(row, right))
@@ -250,12 +250,12 @@ def test_a_request_without_one_permission_is_denied_and_neither_changes_nor_reve
     counted = denials_counted(stage, resource)
 
     for version in versions_of(row):
-        answer = exchange(stage, row, version, at)
+        response = exchange(stage, row, version, at)
 
-        assert {DENIALS[resource]} == answer.denials, version
-        assert CONTENT.encode() not in answer.received, version
+        assert {DENIALS[resource]} == response.denials, version
+        assert CONTENT.encode() not in response.received, version
         if right != ("DELETE", "TOPIC"):  # the user may still describe the topic
-            check_reveals_nothing(stage, row, version, resource, answer)
+            check_reveals_nothing(stage, row, version, resource, response)
     assert before == state_of(stage)
     assert counted < denials_counted(stage, resource)
 
@@ -264,13 +264,15 @@ def denials_counted(stage, resource):
     return stage.broker.call(lambda node: node.services.authorizer.denials[(resource.lower(),)])
 
 
-def check_reveals_nothing(stage, row, version, resource, answer):
+def check_reveals_nothing(stage, row, version, resource, response):
     at = stage.secret
-    assert all(each in answer.sent for each in (at.name.encode(), at.id) if each in answer.received), version
-    if resource == "TOPIC" and at.name.encode() not in answer.sent:
+    assert all(each in response.sent for each in (at.name.encode(), at.id) if each in response.received), (
+        version
+    )
+    if resource == "TOPIC" and at.name.encode() not in response.sent:
         return  # an id cannot be guessed, so Kafka tells whether its topic exists
     other = exchange(stage, row, version, replacing(resource, at, ABSENT))
-    assert other.received.replace(b"absent", b"secret") == answer.received, version
+    assert other.received.replace(b"absent", b"secret") == response.received, version
 
 
 @with_each_right(is_filter)
@@ -279,9 +281,9 @@ def test_a_listing_omits_what_the_user_may_not_describe(stage, row, right):
     counted = denials_counted(stage, right[1])
 
     for version in versions_of(row):
-        answer = exchange(stage, row, version, stage.secret)
+        response = exchange(stage, row, version, stage.secret)
 
-        assert (set(), False) == (answer.denials, row.lists(stage.secret).encode() in answer.received), (
+        assert (set(), False) == (response.denials, row.lists(stage.secret).encode() in response.received), (
             version
         )
     assert counted == denials_counted(stage, right[1])
@@ -362,9 +364,9 @@ def test_a_denied_deletion_by_id_does_not_reveal_the_name_of_the_topic(stage):
     [row] = [row for row in ROWS if name_of(row) == "DeleteTopics by id"]
     set_acls(stage.admin, *all_but(row, ("ALL", "TOPIC"), stage.secret))
 
-    answer = exchange(stage, row, 6, stage.secret)
+    response = exchange(stage, row, 6, stage.secret)
 
-    assert ({DENIALS["TOPIC"]}, False) == (answer.denials, b"secret" in answer.received)
+    assert ({DENIALS["TOPIC"]}, False) == (response.denials, b"secret" in response.received)
 
 
 def test_the_response_to_a_creation_has_the_configs_only_with_describe_configs(stage):

@@ -65,8 +65,8 @@ def encoded(request: ProduceRequest, version: int, client_id: str | None = "app"
     return b"".join(map(bytes, encode_request(request, version, number, client_id)))
 
 
-def codes(answer: bytes, version: int) -> list[int]:
-    response = decode_response(ProduceResponse, version, memoryview(answer))[1]
+def codes(frame: bytes, version: int) -> list[int]:
+    response = decode_response(ProduceResponse, version, memoryview(frame))[1]
     return [each.error_code for topic in response.responses for each in topic.partition_responses]
 
 
@@ -301,8 +301,8 @@ def test_usual_requests_of_every_version_take_the_fast_path(twins):
 
     assert len(VERSIONS) == twins.passing.passed
     assert [{0}] * len(VERSIONS) == [
-        set(codes(answer, version))
-        for answer, version in zip(twins.passing.wire.answers(), VERSIONS, strict=True)
+        set(codes(response, version))
+        for response, version in zip(twins.passing.wire.responses(), VERSIONS, strict=True)
     ]
 
 
@@ -313,9 +313,9 @@ def test_a_request_of_the_fast_path_is_throttled_by_its_quota(twins):
     twins.send(encoded(request_of(twins.common.house, 9, [("plain", [(0, batch(5000))])]), 9))
     twins.settle()
 
-    [answer] = twins.passing.wire.answers()
+    [response] = twins.passing.wire.responses()
     assert 1 == twins.passing.passed
-    assert 40_000 < decode_response(ProduceResponse, 9, memoryview(answer))[1].throttle_time_ms
+    assert 40_000 < decode_response(ProduceResponse, 9, memoryview(response))[1].throttle_time_ms
 
 
 def test_a_late_error_of_one_partition_leaves_the_answers_of_the_others(twins):
@@ -327,8 +327,8 @@ def test_a_late_error_of_one_partition_leaves_the_answers_of_the_others(twins):
     twins.do(lambda twin: twin.house.delete_topic("doomed"))
     twins.settle()
 
-    [answer] = twins.passing.wire.answers()
-    assert (1, [0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, 0]) == (twins.passing.passed, codes(answer, 12))
+    [response] = twins.passing.wire.responses()
+    assert (1, [0, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, 0]) == (twins.passing.passed, codes(response, 12))
 
 
 def test_a_batch_does_not_overtake_its_producers_refused_first_one(twins):
@@ -344,7 +344,7 @@ def test_a_batch_does_not_overtake_its_producers_refused_first_one(twins):
     twins.send(second + first + second)
     twins.settle()
 
-    assert [[6], [19], [0], [0]] == [codes(answer, 9) for answer in twins.passing.wire.answers()]
+    assert [[6], [19], [0], [0]] == [codes(response, 9) for response in twins.passing.wire.responses()]
 
 
 @pytest.mark.parametrize(
@@ -364,7 +364,10 @@ def test_a_batch_that_takes_long_suspends_the_loop(twins, records, configs):
     twins.do(send)
     twins.settle()
 
-    assert (1, [[0, 0]]) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])
+    assert (1, [[0, 0]]) == (
+        twins.passing.passed,
+        [codes(each, 9) for each in twins.passing.wire.responses()],
+    )
 
 
 @pytest.mark.parametrize(("limit_bytes", "appended"), [(1 << 30, 4), (2 << 20, 3)], ids=["log", "disk"])
@@ -378,7 +381,10 @@ def test_a_batch_waits_for_its_congested_log_and_for_room_on_the_disk(twins, lim
     assert appended == twins.passing.house.partitions.get("plain", 0).log.end
     twins.settle()
 
-    assert (5, [[0]] * 5) == (twins.passing.passed, [codes(each, 9) for each in twins.passing.wire.answers()])
+    assert (5, [[0]] * 5) == (
+        twins.passing.passed,
+        [codes(each, 9) for each in twins.passing.wire.responses()],
+    )
 
 
 # -- pauses
@@ -425,7 +431,7 @@ def test_a_large_request_pauses_and_heeds_what_has_happened_meanwhile(twins, mea
     twins.do(interrupted)
     twins.settle()
 
-    assert ([expected] if expected else []) == [codes(each, 12) for each in twins.passing.wire.answers()]
+    assert ([expected] if expected else []) == [codes(each, 12) for each in twins.passing.wire.responses()]
     assert LIMIT == twins.passing.wire.buffers.budget.left
 
 
@@ -455,4 +461,4 @@ def test_a_small_request_of_costly_batches_pauses_and_keeps_its_bytes(acks):
     wire.run()
 
     assert ([1] * 20, 1) == ([log.end for log in logs], passed(wire.connection))
-    assert [[0] * 20] * acks == [codes(each, 9) for each in wire.answers()]
+    assert [[0] * 20] * acks == [codes(each, 9) for each in wire.responses()]

@@ -93,10 +93,10 @@ def test_q1_an_unknown_version_of_api_versions_is_answered_in_v0_and_not_closed(
     body = version.to_bytes(2, "big") + b"\0\0\0\x07\0\x03raw\0" + b"\x02a\x02b\0"
     client.send_bytes((len(body) + 2).to_bytes(4, "big") + b"\0\x12" + body)
 
-    number, answer = decode_response(ApiVersionsResponse, 0, memoryview(client.receive_frame()))
+    number, response = decode_response(ApiVersionsResponse, 0, memoryview(client.receive_frame()))
 
-    assert (7, ErrorCode.UNSUPPORTED_VERSION) == (number, answer.error_code)
-    [(first, last)] = [(key.min_version, key.max_version) for key in answer.api_keys if key.api_key == 18]
+    assert (7, ErrorCode.UNSUPPORTED_VERSION) == (number, response.error_code)
+    [(first, last)] = [(key.min_version, key.max_version) for key in response.api_keys if key.api_key == 18]
     assert first == 0 <= last < version
     assert 0 == client.ask(ApiVersionsRequest(), 2).error_code
 
@@ -112,9 +112,9 @@ def test_q2_the_response_header_of_api_versions_has_no_tagged_fields(client, ver
 
 @pytest.mark.parametrize(("name", "code"), [("a-client.1", 0), ("", 42), ("-a", 42), ("a b", 42)])
 def test_q4_software_names_have_a_form(client, name, code):
-    answer = client.ask(ApiVersionsRequest(client_software_name=name, client_software_version="1"), 3)
+    response = client.ask(ApiVersionsRequest(client_software_name=name, client_software_version="1"), 3)
 
-    assert code == answer.error_code
+    assert code == response.error_code
 
 
 def test_q6_answers_come_in_the_order_of_the_requests_whatever_they_take(client, topic):
@@ -131,8 +131,8 @@ def test_q6_answers_come_in_the_order_of_the_requests_whatever_they_take(client,
 
 
 def ranges(client) -> dict[int, tuple[int, int]]:
-    answer = client.ask(ApiVersionsRequest(client_software_name="a", client_software_version="1"), 3)
-    return {key.api_key: (key.min_version, key.max_version) for key in answer.api_keys}
+    response = client.ask(ApiVersionsRequest(client_software_name="a", client_software_version="1"), 3)
+    return {key.api_key: (key.min_version, key.max_version) for key in response.api_keys}
 
 
 def test_q9_q12_the_versions_that_old_clients_need_are_advertised(client):
@@ -203,9 +203,9 @@ def test_q14_null_is_all_topics_and_an_empty_list_none(client, topic):
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a b", "a/b", "x" * 250])
 def test_q15_q22_a_bad_name_is_invalid_and_makes_no_topic(client, name):
-    answer = client.ask(MetadataRequest(topics=[MetadataRequestTopic(name=name)]), 9)
+    response = client.ask(MetadataRequest(topics=[MetadataRequestTopic(name=name)]), 9)
 
-    assert [ErrorCode.INVALID_TOPIC_EXCEPTION] == [found.error_code for found in answer.topics]
+    assert [ErrorCode.INVALID_TOPIC_EXCEPTION] == [found.error_code for found in response.topics]
     assert name not in [found.name for found in client.ask(MetadataRequest(topics=None), 9).topics]
 
 
@@ -221,9 +221,9 @@ def test_q15_a_missing_topic_is_there_after_a_few_tries(client, topic):
 
 
 def test_q16_the_controller_is_one_of_the_brokers(client):
-    answer = client.ask(MetadataRequest(topics=[]), 9)
+    response = client.ask(MetadataRequest(topics=[]), 9)
 
-    assert answer.controller_id in [broker.node_id for broker in answer.brokers]
+    assert response.controller_id in [broker.node_id for broker in response.brokers]
 
 
 def test_q21_the_id_of_a_topic_that_was_made_again_is_unknown_to_readers(client, topic):
@@ -302,14 +302,14 @@ def test_q17_q28_a_restart_raises_the_epoch_and_knows_its_producers(tmp_path, ho
 
 
 def epoch_of(client) -> int:
-    answer = client.ask(MetadataRequest(topics=[MetadataRequestTopic(name="orders")]), 9)
-    return answer.topics[0].partitions[0].leader_epoch
+    response = client.ask(MetadataRequest(topics=[MetadataRequestTopic(name="orders")]), 9)
+    return response.topics[0].partitions[0].leader_epoch
 
 
 def end_of(client, epoch) -> tuple[int, int]:
     asked = [OffsetForLeaderPartition(partition=0, leader_epoch=epoch)]
-    answer = client.ask(
+    response = client.ask(
         OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic="orders", partitions=asked)]), 4
     )
-    [found] = answer.topics[0].partitions
+    [found] = response.topics[0].partitions
     return found.leader_epoch, found.end_offset

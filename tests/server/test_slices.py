@@ -155,7 +155,7 @@ def test_many_offsets_of_a_group_are_fetched_in_slices(house, groups, version):
 
 
 async def test_many_offsets_are_committed_in_slices(house, groups):
-    groups.answer = CommitResult(ErrorCode.NONE)
+    groups.response = CommitResult(ErrorCode.NONE)
     partitions = [
         OffsetCommitRequestPartition(partition_index=index, committed_offset=index)
         for index in (*range(3 * SLICE + 5), 9 * SLICE)
@@ -185,7 +185,7 @@ def test_a_commit_with_many_topics_and_no_partitions_is_handled_in_slices(house)
 
 
 async def test_an_error_of_a_large_commit_is_that_of_each_partition_that_there_is(house, groups):
-    groups.answer = CommitResult(ErrorCode.ILLEGAL_GENERATION)
+    groups.response = CommitResult(ErrorCode.ILLEGAL_GENERATION)
     house.services = house.services_with(groups=groups, clock=house.clock)
     partitions = [OffsetCommitRequestPartition(partition_index=index) for index in (9 * SLICE, *range(SLICE))]
     request = OffsetCommitRequest(

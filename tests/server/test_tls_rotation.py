@@ -78,22 +78,22 @@ def connect(secret, tmp_path):
         yield connection
 
 
-def answered_by(connection):
+def responder_of(connection):
     """Send a request, and return the name in the certificate of the broker that answers it."""
     connection.sendall(API_VERSIONS)
-    with connection.makefile("rb") as answer:
-        assert b"\0\0\0\7" == answer.read(int.from_bytes(answer.read(4)))[:4]
+    with connection.makefile("rb") as response:
+        assert b"\0\0\0\7" == response.read(int.from_bytes(response.read(4)))[:4]
     return connection.getpeercert()["subject"][0][0][1]
 
 
 def test_a_swapped_secret_serves_new_connections_and_drops_no_open_one(secret, connect):
     with connect() as before:
-        assert "broker-1" == answered_by(before)
+        assert "broker-1" == responder_of(before)
 
         secret.update(broker_identity(2))
 
         with connect() as after:
-            assert ("broker-2", "broker-1") == (answered_by(after), answered_by(before))
+            assert ("broker-2", "broker-1") == (responder_of(after), responder_of(before))
 
 
 @pytest.mark.parametrize(
@@ -113,7 +113,7 @@ def test_an_unusable_store_leaves_the_former_one(secret, connect, caplog, issued
 
     for _ in range(2):
         with connect() as connection:
-            assert ("broker-2" if "trusted" in files else "broker-1") == answered_by(connection)
+            assert ("broker-2" if "trusted" in files else "broker-1") == responder_of(connection)
     assert 1 == caplog.text.count(said)
 
 
@@ -146,7 +146,7 @@ def test_a_refused_client_is_logged_with_peer_reason_and_cure(
     secret.update(broker_identity(1), trusted=trusted)
 
     with pytest.raises(ssl.SSLError, match="ALERT"), connect(identity) as connection:
-        answered_by(connection)
+        responder_of(connection)
 
     reason, _, advice = refusal(caplog).partition("cure=")
     assert why in reason

@@ -136,9 +136,9 @@ def test_a_promoted_topic_tells_a_retry_from_the_batch_of_another_producer_with_
 
     advance(broker, PROMOTED)
 
-    answers = [send(b"first", 1), send(b"first", 1), send(b"other", 2)]
+    responses = [send(b"first", 1), send(b"first", 1), send(b"other", 2)]
 
-    assert [ErrorCode.NONE, ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] == answers
+    assert [ErrorCode.NONE, ErrorCode.NONE, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER] == responses
     assert [b"first"] == [each.value for each in broker.records("t")]
 
 

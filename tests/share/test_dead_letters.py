@@ -210,8 +210,8 @@ def test_a_client_hears_only_of_the_letters_of_groups_and_topics_that_it_may_des
     def told(*resources):
         rights = [acls.allow("DESCRIBE", *each.split(), user="*") for each in resources]
         acls.set_acls(scene.queue.coordinator, *rights)
-        answer = anne.ask(DescribeDeadLettersRequest(group_id="jobs"), 0)
-        return answer.error_code, answer.topic, ["dlq.jobs" in each.message for each in answer.waiting]
+        response = anne.ask(DescribeDeadLettersRequest(group_id="jobs"), 0)
+        return response.error_code, response.topic, ["dlq.jobs" in each.message for each in response.waiting]
 
     assert (E.GROUP_AUTHORIZATION_FAILED, "", []) == told("TOPIC jobs", "TOPIC dlq.jobs")
     assert (E.NONE, "dlq.jobs", []) == told("GROUP jobs", "TOPIC dlq.jobs")

@@ -3,8 +3,8 @@
 from tests.support.groups import GroupBroker, beat
 
 
-def count_of(answer):
-    return sum(map(len, answer.assignment.values()))
+def count_of(response):
+    return sum(map(len, response.assignment.values()))
 
 
 def test_members_that_start_together_share_the_partitions_from_their_first_assignment_on():

@@ -25,10 +25,10 @@ class Scene:
         self._moves = moves
 
     def handle(self, event):
-        answers = []
-        self.house.groups.handle("g", event._replace(to=answers.append), SHARE)
+        responses = []
+        self.house.groups.handle("g", event._replace(to=responses.append), SHARE)
         self.house.settle()
-        assert not answers[0].error
+        assert not responses[0].error
         if self._moves:
             self.house = self.house.again()
             self.house.settle()

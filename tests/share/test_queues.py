@@ -141,11 +141,11 @@ def test_a_record_that_crashes_its_consumers_is_the_only_one_that_is_archived(se
     def poll():
         nonlocal crashes
         anne.send_fetch()
-        answers = [each for topic in anne.client.receive().responses for each in topic.partitions]
+        responses = [each for topic in anne.client.receive().responses for each in topic.partitions]
         got = {
-            (answer.partition_index, offset): each.delivery_count
-            for answer in answers
-            for each in answer.acquired_records
+            (response.partition_index, offset): each.delivery_count
+            for response in responses
+            for each in response.acquired_records
             for offset in range(each.first_offset, each.last_offset + 1)
         }
         assert limit not in got.values() or 1 == len(got)
@@ -339,8 +339,8 @@ def test_a_deleted_partition_delivers_nothing_before_its_watchers_are_told(serve
     broker.call(lambda node: node.partitions.get("jobs", 0).stop_serving(E.UNKNOWN_TOPIC_OR_PARTITION))
 
     anne.send_fetch()
-    answer = anne.client.receive()
-    assert not any(each.acquired_records for topic in answer.responses for each in topic.partitions)
+    response = anne.client.receive()
+    assert not any(each.acquired_records for topic in response.responses for each in topic.partitions)
 
 
 def test_an_unknown_topic_is_the_error_of_its_partition(serve):
@@ -386,9 +386,9 @@ def test_a_fetch_for_a_group_that_was_not_assigned_the_partition_stores_nothing(
     _, queue = serve()
     request = fetch_request("nobody's", "anne", 0, acknowledging(queue.topic_id), max_wait_ms=60_000)
 
-    answer = queue.worker().client.ask(request, 2)
+    response = queue.worker().client.ask(request, 2)
 
-    assert E.UNKNOWN_TOPIC_OR_PARTITION == answer.responses[0].partitions[0].error_code
+    assert E.UNKNOWN_TOPIC_OR_PARTITION == response.responses[0].partitions[0].error_code
 
 
 def test_members_and_sessions_beyond_their_limits_are_refused_with_the_option_to_raise(serve):
@@ -424,13 +424,13 @@ def test_a_missing_group_with_the_longest_id_is_not_found(serve):
     queue.worker()
     ask, longest = queue.coordinator.ask, "x" * 32_767
 
-    answers = [
+    responses = [
         ask(heartbeat_request(longest, "anne", 1), 1),
         ask(ShareGroupDescribeRequest(group_ids=[longest]), 1).groups[0],
         ask(delete_offsets_request(longest, "jobs"), 0),
     ]
 
-    assert [E.GROUP_ID_NOT_FOUND] * 3 == [each.error_code for each in answers]
+    assert [E.GROUP_ID_NOT_FOUND] * 3 == [each.error_code for each in responses]
 
 
 def test_a_silent_member_is_removed(serve):

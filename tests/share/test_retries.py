@@ -225,8 +225,8 @@ def test_retries_and_expired_locks_are_told_only_with_describe_on_the_group_and_
         acls.set_acls(
             queue.coordinator, *[acls.allow("DESCRIBE", each, "jobs", user="*") for each in resources]
         )
-        answer = anne.ask(DescribeRetriesRequest(group_id="jobs"), 0)
-        return answer.error_code, len(answer.waiting), len(answer.expired_locks)
+        response = anne.ask(DescribeRetriesRequest(group_id="jobs"), 0)
+        return response.error_code, len(response.waiting), len(response.expired_locks)
 
     assert (E.GROUP_AUTHORIZATION_FAILED, 0, 0) == told("TOPIC")
     assert (E.NONE, 0, 0) == told("GROUP")

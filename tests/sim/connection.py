@@ -87,10 +87,10 @@ class ClientConnection:
         received = self._received
         received += data
         while len(received) >= (end := SIZE_BYTES + int.from_bytes(received[:SIZE_BYTES])):
-            self._answer(memoryview(received[SIZE_BYTES:end]))
+            self._on_response(memoryview(received[SIZE_BYTES:end]))
             del received[:end]
 
-    def _answer(self, frame: memoryview) -> None:
+    def _on_response(self, frame: memoryview) -> None:
         request = self.in_flight.popleft()
         request.timer.cancel()
         correlation_id, response = decode_response(RESPONSES[request.api_key], request.version, frame)

@@ -138,13 +138,13 @@ def _store_only_the_first_start_offset(write_out, share):
 
 
 @_wraps("reopening-counts-as-the-write", SharePartition, "_reopened")
-def _answer_instead_of_repeating_the_fenced_write(reopened, share, epoch, answer):
+def _respond_instead_of_repeating_the_fenced_write(reopened, share, epoch, response):
     former_epoch, writing = share._leader_epoch, share._writing
     with patch.object(share, "_request_write"):
-        reopened(share, epoch, answer)
+        reopened(share, epoch, response)
     if share._leader_epoch != former_epoch:
         share._writing, share._waiting = writing, share._waiting[len(writing or []) :]
-        share._written(answer)
+        share._written(response)
 
 
 @_wraps("released-records-dropped", Window, "_release")
@@ -347,7 +347,7 @@ def _keep_the_producers(truncate_to, log, *arguments, **named):
 
 
 @_wraps("19b", Partition, "when_stored_by")
-def _answer_duplicates_at_once(when, partition, appended, durability, deadline, waiter):
+def _respond_to_duplicates_at_once(when, partition, appended, durability, deadline, waiter):
     if appended.end <= partition.log.flushed:
         return waiter(ErrorCode.NONE)
     return when(partition, appended, durability, deadline, waiter)
@@ -390,8 +390,8 @@ def _compact_first_batches_away(job, *arguments, **named):
 
 
 @_wraps("B2b", BackupParticipant, "_release")
-def _claim_that_the_hold_has_lasted(release, participant, request, answer):
-    release(participant, request, lambda _: answer(Released("")))
+def _claim_that_the_hold_has_lasted(release, participant, request, respond):
+    release(participant, request, lambda _: respond(Released("")))
 
 
 @_wraps("B3", PinnedLogs, "when_free")

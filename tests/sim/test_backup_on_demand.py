@@ -18,10 +18,10 @@ def test_each_request_gets_a_new_whole_point_also_if_nothing_has_changed(size):
         first, second = ask(sim), ask(sim)
 
         assert [first.point, second.point] == point_numbers(sim.store.objects)[-2:]
-        for answer in (first, second):
-            point = Saved(sim.store.objects, answer.point)
+        for response in (first, second):
+            point = Saved(sim.store.objects, response.point)
             summary = point.point.summary
-            assert (True, answer.point_time_ms, [b"one"]) == (
+            assert (True, response.point_time_ms, [b"one"]) == (
                 summary.is_whole,
                 summary.time_ms,
                 point.values("t"),
@@ -70,10 +70,13 @@ def test_an_idle_cluster_names_a_bucket_that_is_down_and_gets_its_point_when_tha
         before = saved(sim).point.summary.number
         sim.store.faults["down"] = 1
 
-        answer = ask(sim, seconds=2)
+        response = ask(sim, seconds=2)
         sim.scheduler.after(2, sim.store.faults.clear)
 
-        assert (ErrorCode.REQUEST_TIMED_OUT, True) == (answer.error_code, "is down" in answer.error_message)
+        assert (ErrorCode.REQUEST_TIMED_OUT, True) == (
+            response.error_code,
+            "is down" in response.error_message,
+        )
         assert before + 1 == ask(sim).point
 
 
@@ -119,10 +122,10 @@ def test_the_prefix_of_another_cluster_is_refused():
         saved(sim)
         sim.start(sim[1])
 
-        answer = ask(sim, sim[1])
+        response = ask(sim, sim[1])
 
-        assert ErrorCode.KAFKA_STORAGE_ERROR == answer.error_code
-        assert "set kbroker.bucket.url to an empty prefix" in answer.error_message
+        assert ErrorCode.KAFKA_STORAGE_ERROR == response.error_code
+        assert "set kbroker.bucket.url to an empty prefix" in response.error_message
 
 
 def test_a_controller_that_is_replaced_sends_its_client_to_the_next():

@@ -32,7 +32,7 @@ def scene():
 def with_topic(scene, replicas=(2, 0, 1), **config):
     sim = scene.sim
     sim.wait(sim.client.create_topic("dlq.t", replicas=[list(replicas)], config=TAKES_LETTERS | config))
-    sim.wait(sim.client.call(NAMING, lambda answer: answer.responses[0]))
+    sim.wait(sim.client.call(NAMING, lambda response: response.responses[0]))
     sim.run(0.5)
     return sim
 
@@ -109,7 +109,7 @@ def test_a_topic_that_does_not_commit_holds_up_no_letter_for_another(scene, monk
     place(sim, SHARE_STATE_TOPIC, [1, 0, 2])
     sim.wait(sim.client.create_topic("dlq.other", replicas=[[0]], config=TAKES_LETTERS))
     other = configure_request("other", auto_offset_reset="earliest", **letters_to("dlq.other"))
-    sim.wait(sim.client.call(other, lambda answer: answer.responses[0]))
+    sim.wait(sim.client.call(other, lambda response: response.responses[0]))
     bob = scene.member("bob", "other")
     scene.take(bob)
     sim[2].threads.pools["sync"].work.hold()

@@ -6,12 +6,12 @@ from kbroker.cluster import commands as c
 from kbroker.storage import health
 from tests.sim.backups import RARELY, backed_up, write
 from tests.support.out_of_memory import fail_once, out_of_memory
-from tests.support.raft import Answer, create
+from tests.support.raft import ProposalOutcome, create
 
 
 def fail_to_create_topic(broker):
     fail_once(broker.state, c.CreateTopics)
-    broker.process.call_later(0, broker.node.cluster.propose, create("new"), Answer())
+    broker.process.call_later(0, broker.node.cluster.propose, create("new"), ProposalOutcome())
 
 
 @pytest.mark.parametrize("role", [pytest.param("single", marks=pytest.mark.quick), "controller", "follower"])

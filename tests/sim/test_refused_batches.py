@@ -17,14 +17,14 @@ STORAGE, REPLICAS, GAP = "KAFKA_STORAGE_ERROR", "NOT_ENOUGH_REPLICAS", "OUT_OF_O
 
 def send(sim, *sequences):
     """Return the offset of each batch, or the name of its error."""
-    answers = []
+    responses = []
     for sequence in sequences:
         batch = numbered(sim, sequence % SEQUENCES)
         try:
-            answers.append(sim.wait(sim.client.produce_batch("t", 0, batch, at=sim[0])))
+            responses.append(sim.wait(sim.client.produce_batch("t", 0, batch, at=sim[0])))
         except KafkaError as error:
-            answers.append(error.code.name)
-    return answers
+            responses.append(error.code.name)
+    return responses
 
 
 @contextmanager

@@ -282,7 +282,7 @@ def test_an_acknowledgement_is_stored_although_one_broker_learns_of_the_epoch_la
 
 def test_a_share_partition_opens_although_its_leader_learns_of_the_epoch_late(sim, scene):
     request = configure_request("other", auto_offset_reset="earliest")
-    sim.wait(sim.client.call(request, lambda answer: answer.responses[0]))
+    sim.wait(sim.client.call(request, lambda response: response.responses[0]))
     bob = scene.member("bob", "other")
 
     with metadata_delayed(sim, sim[LEADER]):
@@ -310,11 +310,11 @@ def test_a_former_leader_does_not_acknowledge_records(sim, scene):
 )
 def test_a_leader_that_stays_does_not_overwrite_a_state_that_was_reset_or_deleted(sim, scene, actions):
     key = ShareKey(GROUP, sim[LEADER].state.topics["t"].id.bytes, 0)
-    states, answers = sim[FOLLOWER].node.services.shares.states, []
+    states, responses = sim[FOLLOWER].node.services.shares.states, []
     for action in actions:
-        sim[FOLLOWER].process.call_soon(states.ask, StateRequest(action, key, start=0), answers.append)
+        sim[FOLLOWER].process.call_soon(states.ask, StateRequest(action, key, start=0), responses.append)
         sim.run(0.2)
-    assert [E.NONE] * len(actions) == [each.error for each in answers]
+    assert [E.NONE] * len(actions) == [each.error for each in responses]
 
     reassign(sim, [LEADER, FOLLOWER])
 

@@ -174,14 +174,14 @@ def test_watermarks_need_no_frames_of_their_own_while_another_partition_gets_rec
     sim.wait(sim.client.produce("t", 1, b"opens"))
     write(sim, b"opens")
     sim.run(1)
-    sizes, frame = [], session.Answer.frame
+    sizes, frame = [], session.ResponseFrame.frame
 
-    def noted(answer):
-        if answer.parts:
-            sizes.append(answer.record_bytes)
-        return frame(answer)
+    def noted(response):
+        if response.parts:
+            sizes.append(response.record_bytes)
+        return frame(response)
 
-    monkeypatch.setattr(session.Answer, "frame", noted)
+    monkeypatch.setattr(session.ResponseFrame, "frame", noted)
 
     write(sim, b"rare")
     for _ in range(10):
@@ -545,12 +545,12 @@ def racks():
 
 
 def test_the_leader_sends_a_consumer_to_the_member_in_its_rack(racks):
-    answers = [
+    responses = [
         racks.wait(racks.client.fetch("t", 0, 0, rack=rack, wait_ms=60_000)) for rack in ("a", "c", "x", "")
     ]
 
-    assert [-1, 2, -1, -1] == [each.preferred_read_replica for each in answers]
-    assert [True, False, True, True] == [bool(each.records) for each in answers]
+    assert [-1, 2, -1, -1] == [each.preferred_read_replica for each in responses]
+    assert [True, False, True, True] == [bool(each.records) for each in responses]
 
 
 def test_a_follower_serves_a_record_only_once_it_is_committed(racks):
@@ -569,9 +569,9 @@ def test_the_first_consumer_of_a_follower_does_not_wait_for_a_watermark_that_was
     monkeypatch.setattr(session, "WATERMARK_SECONDS", 60)
     write(racks, b"b")
 
-    answer = racks.wait(racks.client.fetch("t", 0, 1, rack="c", wait_ms=1000, at=racks[2]))
+    response = racks.wait(racks.client.fetch("t", 0, 1, rack="c", wait_ms=1000, at=racks[2]))
 
-    assert [b"b"] == [each.value for each in records_in(answer.records)]
+    assert [b"b"] == [each.value for each in records_in(response.records)]
 
 
 def test_a_follower_does_not_wait_for_min_bytes_that_its_response_has_no_room_for(racks):
@@ -625,7 +625,7 @@ def test_a_follower_of_more_partitions_than_begin_in_one_turn_joins_all_sets_by_
 
 @pytest.mark.parametrize("is_busy", [True, False])
 def test_beside_producers_a_replica_catches_up_no_faster_than_it_flushes(sim, monkeypatch, is_busy):
-    monkeypatch.setattr(session, "ANSWER_BYTES_MAX", 200_000)
+    monkeypatch.setattr(session, "RESPONSE_BYTES_MAX", 200_000)
     monkeypatch.setattr(Pacer, "paces_bulk", lambda pacer: is_busy)
     create(sim, replicas=(0, 1))
     for _ in range(6):
@@ -636,13 +636,13 @@ def test_beside_producers_a_replica_catches_up_no_faster_than_it_flushes(sim, mo
     move(sim, 0, 1, 2)
     sim.run(2)
 
-    assert (frames.ANSWERS_IN_FLIGHT_MAX if is_busy else 6) == replica(sim[2]).log.end
+    assert (frames.RESPONSES_IN_FLIGHT_MAX if is_busy else 6) == replica(sim[2]).log.end
     large_syncs.release()
     until_in_sync(sim)
 
 
 def test_a_replica_with_slow_syncs_is_not_paced_below_the_rate_of_its_producers(sim, monkeypatch):
-    monkeypatch.setattr(session, "ANSWER_BYTES_MAX", 200_000)
+    monkeypatch.setattr(session, "RESPONSE_BYTES_MAX", 200_000)
     monkeypatch.setattr(Pacer, "paces_bulk", lambda pacer: True)
     create(sim, replicas=(0, 1))
     for _ in range(10):

@@ -24,7 +24,7 @@ def scene():
 
 def configure(scene, **options):
     sim = scene.sim
-    sim.wait(sim.client.call(configure_request(GROUP, **options), lambda answer: answer.responses[0]))
+    sim.wait(sim.client.call(configure_request(GROUP, **options), lambda response: response.responses[0]))
     sim.run(0.2)
 
 

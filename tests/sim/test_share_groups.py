@@ -132,7 +132,7 @@ def test_a_member_joins_only_after_an_admin_has_changed_the_start_offsets(scene,
 def test_a_thread_reads_the_cold_headers_of_a_search_for_the_first_start_offset(scene):
     sim, read_into, waited = scene.sim, MemoryFile.read_into, []
     request = configure_request("late", auto_offset_reset="by_duration:PT1H")
-    sim.wait(sim.client.call(request, lambda answer: answer.responses[0]))
+    sim.wait(sim.client.call(request, lambda response: response.responses[0]))
     member = scene.member("bob", "late")
 
     def read_cold(file, view, at, *, wait=True):
@@ -151,7 +151,7 @@ def test_a_thread_reads_the_cold_headers_of_a_search_for_the_first_start_offset(
 def test_a_member_that_keeps_a_window_full_is_answered_after_ever_longer_waits(scene):
     sim = scene.sim
     request = configure_request(GROUP, partition_max_record_locks=100)
-    sim.wait(sim.client.call(request, lambda answer: answer.responses[0]))
+    sim.wait(sim.client.call(request, lambda response: response.responses[0]))
     sim.wait(sim.client.produce(*TP, *[b"job"] * 95))
     sim.wait(sim.client.produce(*TP, b"waits"))
     assert 95 == len(scene.take(scene.anne))

@@ -150,11 +150,11 @@ def test_a_transaction_in_doubt_holds_back_no_seal_and_is_reported_after_it_is_o
     entry = backup.entry(in_transaction(0, 1), batch_at(1), behind, batch_at(3))
     backup.bucket.delete([entry.extents[1].name])
     with tiered(configs=RESTORING) as sim:
-        [answer] = sim.wait(copied(Target(sim, 4), backup.bucket, [entry]))
+        [response] = sim.wait(copied(Target(sim, 4), backup.bucket, [entry]))
 
         assert 4 == partition_of(sim).log.start
         assert [(1, 2, 0, 2)] == [
-            (each.base, each.end, each.aborted_base, each.aborted_end) for each in answer.gaps
+            (each.base, each.end, each.aborted_base, each.aborted_end) for each in response.gaps
         ]
 
 

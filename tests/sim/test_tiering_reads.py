@@ -116,7 +116,7 @@ def write_at(sim, *batches):
 
 def sharer(sim, **options):
     request = configure_request(GROUP, **{"auto_offset_reset": "earliest"} | options)
-    sim.wait(sim.client.call(request, lambda answer: answer.responses[0]))
+    sim.wait(sim.client.call(request, lambda response: response.responses[0]))
     member = SimSharer(sim.new_client("anne"), "anne")
 
     async def join():

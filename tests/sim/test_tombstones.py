@@ -57,7 +57,7 @@ def must_rejoin_without_the_key(sim):
 def begin_slow_copy(sim, monkeypatch):
     """Let broker 2 copy the first batch to a new disk, and no more."""
     sim[2].wipe()
-    monkeypatch.setattr(session, "ANSWER_BYTES_MAX", 1)
+    monkeypatch.setattr(session, "RESPONSE_BYTES_MAX", 1)
     portions = count(1, -1)
     monkeypatch.setattr(
         Throttles, "allowance", lambda _, feed: next(portions) if feed.position.broker == 2 else 1

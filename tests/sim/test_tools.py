@@ -14,8 +14,8 @@ def test_followers_tell_their_end_to_replica_verification_and_to_no_consumer_wit
         topics = [
             FetchTopic(topic="t", partitions=[FetchPartition(fetch_offset=1, partition_max_bytes=1000)])
         ]
-        answer = sim.wait(sim.client.ask(sim[1], FetchRequest(replica_id=replica_id, topics=topics)))
-        return answer.responses[0].partitions[0]
+        response = sim.wait(sim.client.ask(sim[1], FetchRequest(replica_id=replica_id, topics=topics)))
+        return response.responses[0].partitions[0]
 
     assert (ErrorCode.NONE, 1) == (fetch(-2).error_code, fetch(-2).high_watermark)
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == fetch(-1).error_code

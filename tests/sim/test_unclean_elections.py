@@ -36,8 +36,8 @@ def waiting():
 
 
 def elect_uncleanly(sim):
-    answer = sim.wait(sim.client.ask(sim[0], ElectLeadersRequest(election_type=1, topic_partitions=None)))
-    [result] = [each for topic in answer.replica_election_results for each in topic.partition_result]
+    response = sim.wait(sim.client.ask(sim[0], ElectLeadersRequest(election_type=1, topic_partitions=None)))
+    [result] = [each for topic in response.replica_election_results for each in topic.partition_result]
     assert ErrorCode.NONE == result.error_code
 
 

@@ -161,8 +161,8 @@ def test_no_administrative_request_fails_while_the_controller_gives_up_its_vote(
     async def create_topics(at):
         while controller.id in voters(four):
             topic = CreatableTopic(name=f"t-{at.id}-{len(codes)}", num_partitions=1, replication_factor=1)
-            answer = await four.client.ask(at, CreateTopicsRequest(topics=[topic], timeout_ms=30_000))
-            codes.append(answer.topics[0].error_code)
+            response = await four.client.ask(at, CreateTopicsRequest(topics=[topic], timeout_ms=30_000))
+            codes.append(response.topics[0].error_code)
 
     remove(four, controller.id)
     for asking in [four.spawn(create_topics(each)) for each in four.brokers]:

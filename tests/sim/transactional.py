@@ -58,8 +58,8 @@ class SimProducer:
     def _identity(self) -> dict[str, Any]:
         return {"transactional_id": self.name, "producer_id": self.producer_id, "producer_epoch": self.epoch}
 
-    def _go_on_as(self, answer: Any) -> None:
-        self.producer_id, self.epoch = answer.producer_id, answer.producer_epoch
+    def _go_on_as(self, response: Any) -> None:
+        self.producer_id, self.epoch = response.producer_id, response.producer_epoch
         self.sequences.clear()
 
     async def init(self, *, resumes: bool = False, version: int | None = None) -> SimProducer:
@@ -134,9 +134,9 @@ class SimProducer:
 
     async def end(self, *, commit: bool, version: int | None = None) -> None:
         request = messages.EndTxnRequest(committed=commit, **self._identity())
-        answer = await self.call(request, version=version or VERSIONS[self.version][2])
-        if answer.producer_id >= 0:
-            self._go_on_as(answer)
+        response = await self.call(request, version=version or VERSIONS[self.version][2])
+        if response.producer_id >= 0:
+            self._go_on_as(response)
 
     async def describe(self) -> messages.TransactionState:
         request = messages.DescribeTransactionsRequest(transactional_ids=[self.name])

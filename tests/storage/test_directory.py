@@ -299,13 +299,13 @@ def test_a_log_start_is_on_the_disk_when_done_is_called(disk: MemoryDisk) -> Non
     for _ in range(5):
         log.append(batch(b"a"), 0)
     broker.settle()
-    answers: list[BaseException | None] = []
+    results: list[BaseException | None] = []
 
-    log.delete_before(3, answers.append)
+    log.delete_before(3, results.append)
     assert 3 == log.start
-    assert [] == answers
+    assert [] == results
     broker.settle()
-    assert [None] == answers
+    assert [None] == results
     disk.crash("none")
 
     again = opened(disk).directory.log(TP, TOPIC_ID, config())
@@ -318,14 +318,14 @@ def test_many_log_starts_share_their_writes(disk: MemoryDisk) -> None:
     for log in logs:
         log.append(batch(b"a", b"b"), 0)
     broker.settle()
-    answers: list[BaseException | None] = []
+    results: list[BaseException | None] = []
     del disk.log[:]
 
     for log in logs:
-        log.delete_before(2, answers.append)
+        log.delete_before(2, results.append)
     broker.settle()
 
-    assert [None] * 20 == answers
+    assert [None] * 20 == results
     assert 2 == len([path for what, path in disk.log if what == "sync" and "log-start" in path])
 
 

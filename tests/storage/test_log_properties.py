@@ -103,10 +103,10 @@ class LogMachine(RuleBasedStateMachine):
     def delete_before(self, data: st.DataObject) -> None:
         self.broker.settle()
         offset = data.draw(st.integers(self.first, self.end))
-        answers: list[BaseException | None] = []
-        self.log.delete_before(offset, answers.append)
+        results: list[BaseException | None] = []
+        self.log.delete_before(offset, results.append)
         self.broker.settle()
-        assert [None] == answers
+        assert [None] == results
         self.first = max(self.first, offset)
 
     @rule(keep=st.integers(0, 4000))

@@ -250,9 +250,9 @@ class Steps:
     def __init__(self, broker: Broker, log: PartitionLog) -> None:
         self.broker = broker
         self.log = log
-        self.answers: list[bool] = []
+        self.results: list[bool] = []
         [self.cleaned] = made(broker, log, job(log, last=-2, segment_bytes=10_000))
-        log.swap(self.cleaned, log.truncations, self.answers.append)
+        log.swap(self.cleaned, log.truncations, self.results.append)
 
     def take(self, number: int) -> None:
         for _ in range(number):
@@ -267,11 +267,11 @@ def test_a_truncation_ends_a_swap_at_any_step(broker, steps):
 
     log.truncate_to(2)
 
-    assert [steps > 0] == swap.answers
+    assert [steps > 0] == swap.results
     assert log.installation is None
     assert not [name for name in broker.disk.list(log.folder) if name.endswith(".swap")]
     broker.settle()
-    assert [steps > 0] == swap.answers
+    assert [steps > 0] == swap.results
     expected = [0, 1] if not steps else []
     assert expected == [each.offset for each in records(log)]
 
@@ -286,7 +286,7 @@ def test_restarting_the_log_at_an_offset_ends_a_swap_at_any_step(broker, steps):
     broker.settle()
 
     assert (1000, 1000, 0) == (log.start, log.end, log.size)
-    assert 1 == len(swap.answers)
+    assert 1 == len(swap.results)
     again = log_of(after_a_kill(broker))
     assert (1000, 1000) == (again.start, again.end)
 
@@ -303,7 +303,7 @@ def test_a_clean_stop_during_a_swap_keeps_the_records(broker, steps):
 
     again = log_of(opened(broker.disk))
     assert before == records(again)
-    assert 1 == len(swap.answers)
+    assert 1 == len(swap.results)
 
 
 @pytest.mark.parametrize("steps", [0, 1, 2, 3])
@@ -319,7 +319,7 @@ def test_a_topic_may_be_deleted_during_a_swap(broker, steps):
     assert region_bytes(later)
     broker.settle()
 
-    assert 1 == len(swap.answers)
+    assert 1 == len(swap.results)
     broker.clock.advance(1)
     broker.settle()
     assert not [name for name in broker.disk.list("/data") if name.startswith("orders-0")]
@@ -338,7 +338,7 @@ def test_records_may_be_deleted_during_a_swap(broker, steps):
     assert [None] == errors
     assert 1 == len(log.segments)
     assert log.segments[0].base == log.start
-    assert 1 == len(swap.answers)
+    assert 1 == len(swap.results)
 
 
 def test_a_swap_begun_during_a_segment_deletion_ends_before_the_segments_are_deleted(broker):
@@ -348,16 +348,16 @@ def test_a_swap_begun_during_a_segment_deletion_ends_before_the_segments_are_del
     log.delete_before(log.segments[-2].base, lambda error: None)
     broker.threads.step()
     broker.threads.step()
-    answers: list[bool] = []
+    results: list[bool] = []
     assert 1 == len(broker.threads.waiting)
 
-    log.swap(cleaned, log.truncations, answers.append)
+    log.swap(cleaned, log.truncations, results.append)
     for _ in range(3):  # the first of them is that sync
         broker.threads.step()
-    assert [] == answers
+    assert [] == results
     broker.settle()
 
-    assert [True] == answers
+    assert [True] == results
     assert log.saved_start == log.segments[0].base
     assert log.broken is None
 
@@ -367,11 +367,11 @@ def test_segments_that_retention_took_are_not_swapped(broker):
     [cleaned] = made(broker, log, job(log, last=-2, segment_bytes=10_000))
     log.delete_before(log.segments[1].base, lambda error: None)
     broker.settle()
-    answers: list[bool] = []
+    results: list[bool] = []
 
-    log.swap(cleaned, log.truncations, answers.append)
+    log.swap(cleaned, log.truncations, results.append)
 
-    assert [False] == answers
+    assert [False] == results
 
 
 def test_segments_of_a_log_that_was_cut_are_not_swapped(broker):
@@ -379,11 +379,11 @@ def test_segments_of_a_log_that_was_cut_are_not_swapped(broker):
     truncations = log.truncations
     [cleaned] = made(broker, log, job(log, last=-2, segment_bytes=10_000))
     log.truncate_to(log.end - 1)
-    answers: list[bool] = []
+    results: list[bool] = []
 
-    log.swap(cleaned, truncations, answers.append)
+    log.swap(cleaned, truncations, results.append)
 
-    assert [False] == answers
+    assert [False] == results
 
 
 def test_a_round_whose_segments_were_deleted_raises_file_not_found(broker):
@@ -451,7 +451,7 @@ def test_a_failed_folder_sync_ends_the_swap_and_the_next_start_recovers(broker, 
     swap = Steps(broker, log)
     broker.settle()
 
-    assert [False] == swap.answers
+    assert [False] == swap.results
     assert broker.directory.health.failed is not None
     again = log_of(after_a_kill(broker))
     assert before[-3:] == records(again)[-3:]
@@ -466,7 +466,7 @@ def test_a_failed_rename_ends_the_swap_and_loses_no_last_record(broker, number):
     broker.settle()
     broker.disk.fail = None
 
-    assert 1 == len(swap.answers)
+    assert 1 == len(swap.results)
     again = log_of(after_a_kill(broker))
     assert last == records(again)[-3:]
 
@@ -478,13 +478,13 @@ def test_a_folder_that_cannot_be_opened_now_is_synced_later(broker):
     with pytest.raises(NotOpened):
         broker.disk.sync_dir(log.folder)
     broker.settle()
-    assert [] == swap.answers
+    assert [] == swap.results
     broker.disk.no_descriptors = None
 
     broker.clock.advance(int(install.AGAIN_SECONDS * 1000))
     broker.settle()
 
-    assert [True] == swap.answers
+    assert [True] == swap.results
 
 
 @pytest.mark.parametrize("meanwhile", ["truncation", "restart", "deletion", "outdated"])
@@ -510,7 +510,7 @@ def test_no_lack_of_a_descriptor_around_a_swap_stops_the_log(steps, meanwhile):
             broker.settle()
             broker.clock.advance(int(install.AGAIN_SECONDS * 1000))
 
-        assert (None, None, 1) == (log.broken, log.health.failed, len(swap.answers)), number
+        assert (None, None, 1) == (log.broken, log.health.failed, len(swap.results)), number
         if not broker.disk.refused:
             break
     assert number > 0

@@ -76,8 +76,8 @@ def deleting(**fields):
 
 
 def listed(admin, **fields):
-    answer = admin.ask(security.DescribeAclsRequest(**EVERYTHING | fields), 3)
-    assert 0 == answer.error_code
+    response = admin.ask(security.DescribeAclsRequest(**EVERYTHING | fields), 3)
+    assert 0 == response.error_code
     return {
         Acl(
             of.resource_type,
@@ -88,7 +88,7 @@ def listed(admin, **fields):
             each.operation,
             each.permission_type,
         )
-        for of in answer.resources
+        for of in response.resources
         for each in of.acls
     }
 

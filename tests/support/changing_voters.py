@@ -9,7 +9,7 @@ from uuid import UUID
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.model import Endpoint
-from tests.support.raft import Answer, Group
+from tests.support.raft import Group, ProposalOutcome
 
 
 def endpoint_of(id):
@@ -42,17 +42,17 @@ class ChangingGroup(Group):
         return self.processes[id].voters.ids
 
     def promote(self, id, through=None):
-        self[self.leader if through is None else through].promote(id, answer := Answer())
-        return answer
+        self[self.leader if through is None else through].promote(id, outcome := ProposalOutcome())
+        return outcome
 
     def demote(self, id, through=None):
-        self[self.leader if through is None else through].demote(id, answer := Answer())
-        return answer
+        self[self.leader if through is None else through].demote(id, outcome := ProposalOutcome())
+        return outcome
 
-    def settle(self, answer):
+    def settle(self, outcome):
         """Wait until a change has succeeded, and all have heard of it."""
-        self.until(lambda: answer.given)
-        assert answer.ok, answer.error
+        self.until(lambda: outcome.given)
+        assert outcome.ok, outcome.error
         self.run(0.5)
 
     def pass_lead(self, to):

@@ -122,7 +122,7 @@ def visit_command(link: str, path: str, *login: str) -> list[str]:
     return ["env", f"PYTHONPATH={root}", sys.executable, "-c", _VISIT, link, path, *login]
 
 
-def run_command_of(page: Answer) -> bytes:
+def run_command_of(page: ConsoleResponse) -> bytes:
     """Run the first command that a page shows in a shell, and return its output."""
     command = html.unescape(re.search(r'class="command">.*?<code>(.*?)</code>', page.body.decode(), re.S)[1])
     environment = os.environ | {"PATH": f"{os.path.dirname(sys.executable)}:{os.environ['PATH']}"}
@@ -132,7 +132,7 @@ def run_command_of(page: Answer) -> bytes:
     return done.stdout
 
 
-class Answer(NamedTuple):
+class ConsoleResponse(NamedTuple):
     status: int
     headers: http.client.HTTPMessage
     body: bytes
@@ -164,12 +164,12 @@ class Answer(NamedTuple):
         return f"{action.partition('?')[0]}?{urlencode(fields | typed)}"
 
 
-def hidden_fields(page: Answer) -> dict[str, str]:
+def hidden_fields(page: ConsoleResponse) -> dict[str, str]:
     pairs = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page.body.decode())
     return {name: html.unescape(value) for name, value in pairs}
 
 
-def all_steps(visitor: Visitor, page: Answer) -> list[Answer]:
+def all_steps(visitor: Visitor, page: ConsoleResponse) -> list[ConsoleResponse]:
     """Follow a search to its end, as the page's script does."""
     pages = [page]
     while more := pages[-1].link("Continue searching"):
@@ -190,22 +190,22 @@ class Visitor:
         assert 303 == visitor.get(f"/?{urlsplit(link).query}").status
         return visitor
 
-    def get(self, path: str, headers=None, **query) -> Answer:
+    def get(self, path: str, headers=None, **query) -> ConsoleResponse:
         return self._send("GET", f"{path}?{urlencode(query)}" if query else path, None, headers or {})
 
-    def post(self, path: str, headers=None, /, **fields) -> Answer:
+    def post(self, path: str, headers=None, /, **fields) -> ConsoleResponse:
         return self._send("POST", path, urlencode(fields), headers or {})
 
-    def submit(self, path: str, headers=None, /, **fields) -> Answer:
+    def submit(self, path: str, headers=None, /, **fields) -> ConsoleResponse:
         """Send a form with the token of this visitor's forms."""
         token = re.search(rb'name="form_token" value="(\w+)"', self.get("/new-topic").body)[1].decode()
         return self.post(path, headers, form_token=token, **fields)
 
-    def follow(self, answer: Answer) -> Answer:
-        assert 303 == answer.status, answer.text
-        return self.get(answer.headers["location"])
+    def follow(self, response: ConsoleResponse) -> ConsoleResponse:
+        assert 303 == response.status, response.text
+        return self.get(response.headers["location"])
 
-    def _send(self, method: str, path: str, body: str | None, headers: dict[str, str]) -> Answer:
+    def _send(self, method: str, path: str, body: str | None, headers: dict[str, str]) -> ConsoleResponse:
         if self._tls is None:
             connection = http.client.HTTPConnection(self._address, timeout=LIMIT_S)
         else:
@@ -216,4 +216,4 @@ class Visitor:
             response = connection.getresponse()
             for line in response.headers.get_all("set-cookie", []):
                 self.cookies |= {name: each.value for name, each in SimpleCookie(line).items()}
-            return Answer(response.status, response.headers, response.read())
+            return ConsoleResponse(response.status, response.headers, response.read())

@@ -36,7 +36,7 @@ class Consumer:
         )
         self.epoch = 0
         self.assignment = {}
-        self.answers = []
+        self.responses = []
 
     @property
     def partitions(self):
@@ -48,26 +48,26 @@ class Consumer:
         request = ConsumerHeartbeat(self._take, self.id, fields.pop("epoch", self.epoch), **fields)
         self.house.groups.handle(self.group, request, CONSUMER)
 
-    def _take(self, answer):
-        self.answers.append(answer)
-        if not answer.error:
-            self.epoch = answer.epoch
-            self.assignment = self.assignment if answer.assignment is None else answer.assignment
+    def _take(self, response):
+        self.responses.append(response)
+        if not response.error:
+            self.epoch = response.epoch
+            self.assignment = self.assignment if response.assignment is None else response.assignment
 
     def beat(self, **fields):
         """Send a heartbeat, and return its answer."""
-        count = len(self.answers)
+        count = len(self.responses)
         self.send(**fields)
         self.house.settle()
-        return self.answers[count]
+        return self.responses[count]
 
     def join_fields(self):
         return {"epoch": 0, "rebalance_timeout_ms": REBALANCE_MS, "owned": {}, **self.subscription}
 
     def join(self):
         """Join, and return itself."""
-        answer = self.beat(**self.join_fields())
-        assert ErrorCode.NONE == answer.error, answer
+        response = self.beat(**self.join_fields())
+        assert ErrorCode.NONE == response.error, response
         return self
 
     def acknowledge(self):

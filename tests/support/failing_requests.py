@@ -45,7 +45,7 @@ class How(Enum):
     # The request's last entry gets an error that is not retriable. Its other entries succeed.
     REJECTED = auto()
     # The request takes effect, but its connection breaks before the response arrives.
-    UNANSWERED = auto()
+    NO_RESPONSE = auto()
     # Neither this change nor any later request is sent, so the command cannot clean up, as after a kill.
     CUT_OFF = auto()
 
@@ -120,7 +120,7 @@ class Failure:
         if not is_due:
             return await ask(connection, request, **options)
         options.pop("memo", None)  # a memo would keep the changed response
-        if self._how is How.UNANSWERED:
+        if self._how is How.NO_RESPONSE:
             await ask(connection, request, **options)
             await connection.close()
             raise Disconnected("the connection has broken")
@@ -139,7 +139,7 @@ class Failure:
             return await call(registry, method, path, *given, **options)
         if self._how is How.REJECTED:
             raise RegistryRefusal("the registry has an internal error", 500, 50001)
-        if self._how is How.UNANSWERED:
+        if self._how is How.NO_RESPONSE:
             await call(registry, method, path, *given, **options)
         raise RegistryDown("the registry does not respond")
 

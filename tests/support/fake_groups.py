@@ -17,8 +17,8 @@ from kbroker.groups.events import Commit, DeleteOffsets, Described, FetchedOffse
 class FakeGroups:
     """One answer for all events; None: they wait until `tell`."""
 
-    def __init__(self, answer: Any = None) -> None:
-        self.answer = answer
+    def __init__(self, response: Any = None) -> None:
+        self.response = response
         self.asked: list[tuple[str, Any]] = []
         self.listed: tuple[ErrorCode, list[Listed]] = (ErrorCode.NONE, [])
         self.described: dict[str, Described] = {}
@@ -32,9 +32,9 @@ class FakeGroups:
         [(_, event)] = self.asked
         return event
 
-    def tell(self, answer: Any) -> None:
+    def tell(self, response: Any) -> None:
         """Answer what waits longest."""
-        self.asked.pop(0)[1].to(answer)
+        self.asked.pop(0)[1].to(response)
 
     # the coordinator's interface
 
@@ -43,8 +43,8 @@ class FakeGroups:
 
     def handle(self, group_id: str, event: Any) -> None:
         self.asked.append((group_id, event))
-        if self.answer is not None:
-            event.to(self.answer)
+        if self.response is not None:
+            event.to(self.response)
 
     def commit(self, group_id: str, commit: Commit) -> None:
         self.handle(group_id, commit)

@@ -131,9 +131,9 @@ class Wire:
     def _on_frame(self, connection: Connection, view: memoryview, start: int, end: int) -> None:
         self.frames.append(bytes(view[start:end]))
         if self._serve is not None:
-            answer = self._serve(self, self.frames[-1])
-            if answer is not None:
-                connection.responses.put(answer)
+            response = self._serve(self, self.frames[-1])
+            if response is not None:
+                connection.responses.put(response)
 
     def arrive(self, *pieces: bytes | BaseException) -> None:
         """These come in, each by a read of its own, and are read for as long as the connection wants to."""
@@ -145,7 +145,7 @@ class Wire:
         work()
         self.run()
 
-    def answers(self) -> list[bytes]:
+    def responses(self) -> list[bytes]:
         """The frames that have been sent, without their sizes."""
         found, at = [], 0
         while at < len(self.sent):

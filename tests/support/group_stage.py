@@ -15,11 +15,11 @@ from typing import Any
 from kbroker.errors import ErrorCode
 from kbroker.groups.classic.group import ClassicGroup, GroupState
 from kbroker.groups.events import (
-    Answer,
     Commit,
     Effect,
     Event,
     GroupRecord,
+    GroupResponse,
     Heartbeat,
     Join,
     JoinResult,
@@ -42,16 +42,16 @@ class Asked:
     """One request of one member."""
 
     who: str
-    answer: Any = None
+    response: Any = None
 
     @property
     def waits(self) -> bool:
-        return self.answer is None
+        return self.response is None
 
     @property
     def error(self) -> ErrorCode:
-        assert self.answer is not None, f"{self.who} still waits"
-        code: ErrorCode = self.answer.error
+        assert self.response is not None, f"{self.who} still waits"
+        code: ErrorCode = self.response.error
         return code
 
 
@@ -172,13 +172,13 @@ class Stage:
                 if self.commits:
                     self.happen(Written(effect.token, ErrorCode.NONE))
             else:
-                self.answered(effect.to, effect.answer)
+                self.on_response(effect.to, effect.response)
 
-    def answered(self, asked: Asked, answer: Answer) -> None:
-        assert asked.answer is None, f"{asked.who} was answered twice"
-        asked.answer = answer
-        if isinstance(answer, JoinResult) and answer.member_id:
-            self.ids[asked.who] = answer.member_id
+    def on_response(self, asked: Asked, response: GroupResponse) -> None:
+        assert asked.response is None, f"{asked.who} was answered twice"
+        asked.response = response
+        if isinstance(response, JoinResult) and response.member_id:
+            self.ids[asked.who] = response.member_id
 
     def committed(self, error: ErrorCode = ErrorCode.NONE) -> None:
         """What became of the last write."""

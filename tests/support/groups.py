@@ -86,11 +86,11 @@ class GroupBroker(InMemoryBroker):
         settle: bool = True,
     ) -> list[ErrorCode]:
         """Commit; the list that the answer comes into."""
-        answers: list[ErrorCode] = []
+        responses: list[ErrorCode] = []
         self.groups.commit(
             group,
             Commit(
-                lambda answer: answers.append(answer.error),
+                lambda response: responses.append(response.error),
                 generation,
                 member,
                 None,
@@ -102,7 +102,7 @@ class GroupBroker(InMemoryBroker):
         )
         if settle:
             self.settle()
-        return answers
+        return responses
 
     def listed(self) -> tuple[ErrorCode, list[Listed]]:
         """All groups."""
@@ -116,21 +116,21 @@ class GroupBroker(InMemoryBroker):
         return {where: offset.offset for where, offset in found.offsets.items()}
 
     def forget(self, group: str, *where: tuple[str, int]) -> list[Any]:
-        answers: list[Any] = []
-        self.groups.delete_offsets(group, DeleteOffsets(answers.append, where))
+        responses: list[Any] = []
+        self.groups.delete_offsets(group, DeleteOffsets(responses.append, where))
         self.settle()
-        return answers
+        return responses
 
     def delete(self, *groups: str) -> dict[str, ErrorCode]:
-        answers: list[dict[str, ErrorCode]] = []
-        self.groups.delete(list(groups), answers.append)
+        responses: list[dict[str, ErrorCode]] = []
+        self.groups.delete(list(groups), responses.append)
         self.settle()
-        [answer] = answers
-        return answer
+        [response] = responses
+        return response
 
     def join(self, group: str, member: str = "", **fields: Any) -> list[JoinResult]:
         """JoinGroup by a consumer that reads `topics`."""
-        answers: list[JoinResult] = []
+        responses: list[JoinResult] = []
         topics: Iterable[str] = fields.pop("topics", ())
         given = {
             "instance_id": None,
@@ -143,16 +143,16 @@ class GroupBroker(InMemoryBroker):
             "needs_member_id": False,
             "may_skip_assignment": False,
         }
-        self.groups.handle(group, Join(to=answers.append, member_id=member, **(given | fields)))
+        self.groups.handle(group, Join(to=responses.append, member_id=member, **(given | fields)))
         self.settle()
-        return answers
+        return responses
 
     def sync(self, group: str, joined: JoinResult, assignment: bytes = b"") -> list[SyncResult]:
-        answers: list[SyncResult] = []
+        responses: list[SyncResult] = []
         self.groups.handle(
             group,
             Sync(
-                answers.append,
+                responses.append,
                 joined.generation,
                 joined.member_id,
                 None,
@@ -162,7 +162,7 @@ class GroupBroker(InMemoryBroker):
             ),
         )
         self.settle()
-        return answers
+        return responses
 
     def stable(self, group: str, *topics: str, assignment: bytes = b"mine") -> JoinResult:
         """A group of one member, Stable."""
@@ -196,8 +196,8 @@ def newest(house):
 
 
 def beat(house, member_id, epoch=0):
-    answers = []
-    house.groups.handle("g", ShareHeartbeat(answers.append, member_id, epoch, frozenset("t")), SHARE)
+    responses = []
+    house.groups.handle("g", ShareHeartbeat(responses.append, member_id, epoch, frozenset("t")), SHARE)
     house.settle()
-    assert not answers[0].error
-    return answers[0]
+    assert not responses[0].error
+    return responses[0]

@@ -37,8 +37,8 @@ Where = tuple[int, int]  # partition, offset
 
 def produce(wire: Wire, topic: str, partition: int, batch: bytes, *, acks: int = -1):
     """Send one batch, with acks=all if nothing else is said; the partition's answer."""
-    answer = wire.ask(produce_request(topic, batch, partition=partition, acks=acks), PRODUCE)
-    return answer.responses[0].partition_responses[0]
+    response = wire.ask(produce_request(topic, batch, partition=partition, acks=acks), PRODUCE)
+    return response.responses[0].partition_responses[0]
 
 
 def fetch(wire: Wire, topic: str, partition: int, offset: int, wait_ms: int = 0):
@@ -75,8 +75,8 @@ def epoch_end(wire: Wire, topic: str, partition: int, epoch: int) -> int:
     asked = OffsetForLeaderTopic(
         topic=topic, partitions=[OffsetForLeaderPartition(partition=partition, leader_epoch=epoch)]
     )
-    answer = wire.ask(OffsetForLeaderEpochRequest(replica_id=-1, topics=[asked]), EPOCH_ENDS)
-    return answer.topics[0].partitions[0].end_offset
+    response = wire.ask(OffsetForLeaderEpochRequest(replica_id=-1, topics=[asked]), EPOCH_ENDS)
+    return response.topics[0].partitions[0].end_offset
 
 
 class Worker:
@@ -145,9 +145,9 @@ class Producer(Worker):
 
     def step(self, wire: Wire) -> None:
         if self.idempotent and self._id[0] < 0:
-            answer = wire.ask(InitProducerIdRequest(transactional_id=None), INIT_PRODUCER_ID)
-            assert answer.error_code == 0
-            self._id = (answer.producer_id, answer.producer_epoch)
+            response = wire.ask(InitProducerIdRequest(transactional_id=None), INIT_PRODUCER_ID)
+            assert response.error_code == 0
+            self._id = (response.producer_id, response.producer_epoch)
         if self._batch is None or not self.idempotent:
             self._next_batch()
         assert self._batch is not None

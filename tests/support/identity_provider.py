@@ -68,20 +68,20 @@ class IdentityProvider(ThreadingHTTPServer):
 class _Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.key_requests += 1
-        self._answer(self.server.status, jwks_of(self.server.key))
+        self._respond(self.server.status, jwks_of(self.server.key))
 
     def do_POST(self):
         form = self.rfile.read(int(self.headers["Content-Length"]))
         self.server.token_requests += 1
         if self.server.token_response is not None:
             status, value = self.server.token_response
-            return self._answer(status, json.dumps(value).encode())
+            return self._respond(status, json.dumps(value).encode())
         user, _, secret = b64decode(self.headers["Authorization"].split()[1]).decode().partition(":")
         if secret != CLIENT_SECRET or b"grant_type=client_credentials" not in form:
-            return self._answer(401, b"{}")
-        self._answer(200, json.dumps({"access_token": token_of(self.server.key, user)}).encode())
+            return self._respond(401, b"{}")
+        self._respond(200, json.dumps({"access_token": token_of(self.server.key, user)}).encode())
 
-    def _answer(self, status, body):
+    def _respond(self, status, body):
         self.server.last_headers = self.headers
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))

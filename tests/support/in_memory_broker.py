@@ -158,7 +158,7 @@ class InMemoryBroker:
         self.leased = True
         self.failure: BaseException | None = None  # of a handler after its first step
         self.proposed: list[object] = []  # by handlers
-        self.answers: list[tuple[str, ErrorCode]] = []  # to `send`
+        self.responses: list[tuple[str, ErrorCode]] = []  # to `send`
         self.quotas = Quotas(self.clock, windows=Windows(11, 1), mutation_windows=Windows(11, 1))
         self._wired = wired = wiring.build_services(
             self.settings,
@@ -248,10 +248,12 @@ class InMemoryBroker:
         self.broker.settle()
 
     def send(self, partition: Partition, name: str, timeout_ms: int = 30_000) -> None:
-        """Append one record. `answers` gets its outcome under `acks=all`."""
+        """Append one record. `responses` gets its outcome under `acks=all`."""
         raw = batch(name.encode(), timestamp=self.clock.now_ms)
         appended = partition.append(memoryview(bytearray(raw.view)), COMMITTED)
-        partition.when_stored(appended, COMMITTED, timeout_ms, lambda code: self.answers.append((name, code)))
+        partition.when_stored(
+            appended, COMMITTED, timeout_ms, lambda code: self.responses.append((name, code))
+        )
 
     # -- handlers
 
@@ -284,13 +286,13 @@ class InMemoryBroker:
             self.clock.advance(0)
         raise AssertionError("it never settles")
 
-    async def finished(self, answer: Any) -> Any:
+    async def finished(self, response: Any) -> Any:
         """Wait for the response that `begin` has promised."""
         for _ in range(TURNS_MAX):
-            if not isinstance(answer, Slot):
-                return answer
-            if answer.response is not None:
-                return answer.response
+            if not isinstance(response, Slot):
+                return response
+            if response.response is not None:
+                return response.response
             self.step()
             if self.failure is not None:
                 raise self.failure

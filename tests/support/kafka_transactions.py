@@ -38,7 +38,7 @@ SETTINGS = {
     "log.index.size.max.bytes": "4096",  # a killed Kafka leaves its indexes as large as they may become
 }
 
-Answers = dict[str, Any]
+Observations = dict[str, Any]
 
 
 def fill(bootstrap: str, cleaned: Callable[[], bool]) -> None:
@@ -138,21 +138,21 @@ def _refuse_markers(bootstrap: str, topic: str) -> None:
         future.result(30)
 
 
-def look(bootstrap: str) -> Answers:
+def look(bootstrap: str) -> Observations:
     """What readers of committed records are answered, from each offset on and with little and much room."""
-    answers: Answers = {}
+    observations: Observations = {}
     with RawClient(address_of(bootstrap)) as raw:
         for topic, count in PARTITIONS.items():
             for partition in range(count):
                 latest = [_latest(raw, topic, partition, isolation) for isolation in (0, 1)]
-                answers[f"{topic}-{partition}"] = {
+                observations[f"{topic}-{partition}"] = {
                     "latest": latest,
                     "seen": {
                         str(size): [_seen(raw, topic, partition, at, size) for at in range(latest[0])]
                         for size in (1, 1 << 20)
                     },
                 }
-    return answers
+    return observations
 
 
 def _latest(raw: RawClient, topic: str, partition: int, isolation: int) -> int:
@@ -209,7 +209,7 @@ def _make_archive(port: int) -> None:
                 broker.bootstrap_servers,
                 lambda: eventually(lambda: has_cleaned(broker.data_dir), equals=True) or True,
             )
-            answers = look(broker.bootstrap_servers)
+            observations = look(broker.bootstrap_servers)
             broker.kill()
             shutil.copytree(broker.data_dir, folder / "killed")
             broker.start()
@@ -217,7 +217,7 @@ def _make_archive(port: int) -> None:
             shutil.copytree(broker.data_dir, folder / "stopped")
         finally:
             broker.close()
-        (folder / "answers.json").write_text(json.dumps(answers))
+        (folder / "answers.json").write_text(json.dumps(observations))
         with tarfile.open(ARCHIVE, "w:gz") as archive:
             for each in ("killed", "stopped", "answers.json"):
                 archive.add(folder / each, each, filter=_without_metadata)

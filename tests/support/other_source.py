@@ -27,11 +27,11 @@ class OtherSource(socketserver.ThreadingTCPServer):
         self.shutdown()
         self.server_close()
 
-    def changed(self, asked, answered):
+    def changed(self, asked, response_frame):
         """Return the frame that the client gets."""
         header = decode_request_header(asked)
         request = decode(REQUESTS[header.api_key], header.api_version, asked, header.body)
-        number, response = decode_response(RESPONSES[header.api_key], header.api_version, answered)
+        number, response = decode_response(RESPONSES[header.api_key], header.api_version, response_frame)
         for each in (response, *getattr(response, "brokers", ())):
             if hasattr(each, "port"):
                 each.port = self.server_address[1]

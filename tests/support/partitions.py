@@ -53,7 +53,7 @@ class Stand:
             on_waiting=self.waiting.append,
         )
         self.partition.lead(NODE, epoch)
-        self.answers: dict[str, ErrorCode] = {}  # who was answered, in which order and what
+        self.responses: dict[str, ErrorCode] = {}  # who was answered, in which order and what
 
     def batch(self, *values: bytes, **fields: Any) -> memoryview:
         """A producer's bytes, in the time of the clock."""
@@ -73,8 +73,8 @@ class Stand:
         """Wait for what was appended. A second answer is a mistake of the partition's."""
 
         def waiter(error: ErrorCode) -> None:
-            assert name not in self.answers, f"{name} is answered again"
-            self.answers[name] = error
+            assert name not in self.responses, f"{name} is answered again"
+            self.responses[name] = error
 
         self.partition.when_stored(appended, acks, timeout_ms, waiter)
 

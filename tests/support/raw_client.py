@@ -239,8 +239,8 @@ def stored(client: RawClient, topic: str, partition: int = 0) -> list[tuple[int,
     found: list[tuple[int, bytes | None]] = []
     offset = 0
     while True:
-        answer = client.ask(fetch_request(topic, offset, partition=partition), 12)
-        [data] = answer.responses[0].partitions
+        response = client.ask(fetch_request(topic, offset, partition=partition), 12)
+        [data] = response.responses[0].partitions
         assert data.error_code == 0
         if not data.records:
             return found

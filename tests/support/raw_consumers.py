@@ -111,19 +111,19 @@ class RawConsumer:
                 cg.HeartbeatTopicPartitions(topic_id=self.scene.topic_id, partitions=owned)
             ]
         given = {"group_id": self.scene.name, "member_id": self.id, "member_epoch": self.epoch} | fields
-        answer = self.scene.ask(cg.ConsumerGroupHeartbeatRequest(**given), version)
-        if not answer.error_code:
-            self.epoch = answer.member_epoch
-            if answer.assignment is not None:
+        response = self.scene.ask(cg.ConsumerGroupHeartbeatRequest(**given), version)
+        if not response.error_code:
+            self.epoch = response.member_epoch
+            if response.assignment is not None:
                 self.partitions = sorted(
-                    at for each in answer.assignment.topic_partitions for at in each.partitions
+                    at for each in response.assignment.topic_partitions for at in each.partitions
                 )
-        return answer
+        return response
 
     def join(self):
         """Join, and return itself."""
-        answer = until_coordinated(lambda: self.beat(**self.joining))
-        assert ErrorCode.NONE == answer.error_code, answer
+        response = until_coordinated(lambda: self.beat(**self.joining))
+        assert ErrorCode.NONE == response.error_code, response
         return self
 
     def acknowledge(self):

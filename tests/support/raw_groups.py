@@ -85,20 +85,20 @@ class Member:
 
     def joined(self) -> Any:
         """The answer to a join."""
-        answer = self.client.receive()
-        self.member_id = answer.member_id or self.member_id
-        if answer.error_code == 0:
-            self.generation = answer.generation_id
-        return answer
+        response = self.client.receive()
+        self.member_id = response.member_id or self.member_id
+        if response.error_code == 0:
+            self.generation = response.generation_id
+        return response
 
     def join(self, **fields: Any) -> Any:
         """Join and wait for the answer; with the id that a new member is given first."""
         self.send_join(**fields)
-        answer = self.joined()
-        if answer.error_code == MEMBER_ID_REQUIRED:
+        response = self.joined()
+        if response.error_code == MEMBER_ID_REQUIRED:
             self.send_join(**fields)
-            answer = self.joined()
-        return answer
+            response = self.joined()
+        return response
 
     def named(self) -> Member:
         """Take the id that a new member is given."""
@@ -126,8 +126,8 @@ class Member:
 
     def synced(self) -> tuple[int, bytes]:
         """Error and assignment."""
-        answer = self.client.receive()
-        return answer.error_code, answer.assignment
+        response = self.client.receive()
+        return response.error_code, response.assignment
 
     def sync(self, assignments: dict[str, bytes] | None = None) -> tuple[int, bytes]:
         self.send_sync(assignments)
@@ -149,8 +149,8 @@ class Member:
 
     def leave(self) -> int:
         member = MemberIdentity(member_id=self.member_id, group_instance_id=self.instance_id)
-        answer = self.client.ask(LeaveGroupRequest(group_id=self.group_id, members=[member]), 5)
-        code: int = answer.members[0].error_code
+        response = self.client.ask(LeaveGroupRequest(group_id=self.group_id, members=[member]), 5)
+        code: int = response.members[0].error_code
         return code
 
     def commit(self, topic: str, offset: int, **fields: Any) -> int:

@@ -141,8 +141,8 @@ class Queue(ExitStack):
             records = bytes(
                 build_batch([Record(-1, timestamp_ms or int(time.time() * 1000), None, b"job")] * size)
             )
-            answer = self.producer.ask(produce_request(self.name, records, partition=partition), 9)
-            assert 0 == answer.responses[0].partition_responses[0].error_code
+            response = self.producer.ask(produce_request(self.name, records, partition=partition), 9)
+            assert 0 == response.responses[0].partition_responses[0].error_code
 
     def grow(self, count):
         """Raise the number of partitions. The new ones have the replicas of the first."""
@@ -181,16 +181,16 @@ class Queue(ExitStack):
         return self.progress()[1]
 
     def alter(self, offset):
-        answer = self.coordinator.ask(alter_offsets_request(self.name, self.name, offset), 0)
-        return ErrorCode(answer.error_code or answer.responses[0].partitions[0].error_code)
+        response = self.coordinator.ask(alter_offsets_request(self.name, self.name, offset), 0)
+        return ErrorCode(response.error_code or response.responses[0].partitions[0].error_code)
 
     def delete_offsets(self):
-        answer = self.coordinator.ask(delete_offsets_request(self.name, self.name), 0)
-        return ErrorCode(answer.error_code or answer.responses[0].error_code)
+        response = self.coordinator.ask(delete_offsets_request(self.name, self.name), 0)
+        return ErrorCode(response.error_code or response.responses[0].error_code)
 
     def delete(self):
-        answer = self.coordinator.ask(DeleteGroupsRequest(groups_names=[self.name]), 2)
-        return ErrorCode(answer.results[0].error_code)
+        response = self.coordinator.ask(DeleteGroupsRequest(groups_names=[self.name]), 2)
+        return ErrorCode(response.results[0].error_code)
 
 
 class Worker:
@@ -205,12 +205,12 @@ class Worker:
 
     def heartbeat(self):
         """Send a heartbeat, and return the assigned partitions."""
-        answer = self.queue.heartbeat(self.id, self.epoch, None if self.epoch else [self.queue.name])
-        assert 0 == answer.error_code, answer
-        self.epoch = answer.member_epoch
-        if answer.assignment is not None:
+        response = self.queue.heartbeat(self.id, self.epoch, None if self.epoch else [self.queue.name])
+        assert 0 == response.error_code, response
+        self.epoch = response.member_epoch
+        if response.assignment is not None:
             self.assigned = sorted(
-                at for each in answer.assignment.topic_partitions for at in each.partitions
+                at for each in response.assignment.topic_partitions for at in each.partitions
             )
         return self.assigned
 
@@ -227,10 +227,10 @@ class Worker:
 
     def fetched(self):
         """Return the records that the oldest unanswered ShareFetch has acquired."""
-        answer = self.client.receive()
-        partitions = [each for topic in answer.responses for each in topic.partitions]
-        assert not answer.error_code, answer
-        assert not any(each.error_code or each.acknowledge_error_code for each in partitions), answer
+        response = self.client.receive()
+        partitions = [each for topic in response.responses for each in topic.partitions]
+        assert not response.error_code, response
+        assert not any(each.error_code or each.acknowledge_error_code for each in partitions), response
         acquired = []
         for each in (each for partition in partitions for each in partition.acquired_records):
             first = each.first_offset
@@ -256,6 +256,6 @@ class Worker:
             topics=acknowledging(self.queue.topic_id, *acks, partition=partition) if acks else [],
             **fields,
         )
-        answer = self.client.ask(request, 2)
-        errors = [each.error_code for topic in answer.responses for each in topic.partitions]
-        return ErrorCode(answer.error_code or max(errors, default=0))
+        response = self.client.ask(request, 2)
+        errors = [each.error_code for topic in response.responses for each in topic.partitions]
+        return ErrorCode(response.error_code or max(errors, default=0))

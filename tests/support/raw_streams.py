@@ -137,23 +137,23 @@ class RawStreamer:
 
     def join(self):
         """Join, and return itself."""
-        answer = self.try_to_join()
-        assert ErrorCode.NONE == answer.error_code, answer
+        response = self.try_to_join()
+        assert ErrorCode.NONE == response.error_code, response
         return self
 
     def acknowledge(self):
         """Say that it runs just its assignment."""
         return self.beat(**owning(self.active, self.standby))
 
-    def _take(self, answer):
-        if not answer.error_code:
-            self.epoch, self.endpoints_epoch = answer.member_epoch, answer.endpoint_information_epoch
-            self.statuses = {each.status_code: each.status_detail for each in answer.status or ()}
-            if answer.active_tasks is not None:
-                self.active, self.standby = pairs(answer.active_tasks), pairs(answer.standby_tasks)
-            if answer.partitions_by_user_endpoint is not None:
-                self.endpoints = answer.partitions_by_user_endpoint
-        return answer
+    def _take(self, response):
+        if not response.error_code:
+            self.epoch, self.endpoints_epoch = response.member_epoch, response.endpoint_information_epoch
+            self.statuses = {each.status_code: each.status_detail for each in response.status or ()}
+            if response.active_tasks is not None:
+                self.active, self.standby = pairs(response.active_tasks), pairs(response.standby_tasks)
+            if response.partitions_by_user_endpoint is not None:
+                self.endpoints = response.partitions_by_user_endpoint
+        return response
 
 
 def settle(*members):

@@ -30,7 +30,7 @@ def optional(name: str) -> dict:
     return {"name": name, "type": "int", "default": 0}
 
 
-class Answer(NamedTuple):
+class RegistryResponse(NamedTuple):
     status: int
     body: Any
     headers: http.client.HTTPMessage
@@ -45,7 +45,7 @@ class Api:
         if login is not None:
             self._headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
 
-    def send(self, method: str, path: str, body: Any = None, headers: dict | None = None) -> Answer:
+    def send(self, method: str, path: str, body: Any = None, headers: dict | None = None) -> RegistryResponse:
         address = urlsplit(self.url).netloc
         if self._tls is None:
             connection = http.client.HTTPConnection(address, timeout=LIMIT_S)
@@ -57,12 +57,12 @@ class Api:
             response = connection.getresponse()
             text = response.read().decode()
         is_json = text and "json" in response.headers["content-type"] and not path.endswith("/schema")
-        return Answer(response.status, json.loads(text) if is_json else text, response.headers)
+        return RegistryResponse(response.status, json.loads(text) if is_json else text, response.headers)
 
     def ok(self, method: str, path: str, body: Any = None) -> Any:
-        answer = self.send(method, path, body)
-        assert 200 == answer.status, answer.body
-        return answer.body
+        response = self.send(method, path, body)
+        assert 200 == response.status, response.body
+        return response.body
 
     def get(self, path: str) -> Any:
         return self.ok("GET", path)
@@ -71,11 +71,11 @@ class Api:
         self, method: str, path: str, body: Any = None, headers: dict | None = None
     ) -> tuple[int, str]:
         """Return the code and the message of a request that must fail, in the form that clients expect."""
-        answer = self.send(method, path, body, headers)
-        assert 200 != answer.status, answer.body
-        assert ["error_code", "message"] == list(answer.body)
-        assert str(answer.body["error_code"])[:3] == str(answer.status)
-        return answer.body["error_code"], answer.body["message"]
+        response = self.send(method, path, body, headers)
+        assert 200 != response.status, response.body
+        assert ["error_code", "message"] == list(response.body)
+        assert str(response.body["error_code"])[:3] == str(response.status)
+        return response.body["error_code"], response.body["message"]
 
     def code(self, method: str, path: str, body: Any = None, headers: dict | None = None) -> int:
         return self.refusal(method, path, body, headers)[0]

@@ -31,16 +31,16 @@ class RoundTrips(ExitStack):
             if threading.current_thread() is not self._thread:  # such as an embedded registry
                 return await send(*given, **options)
             if not self._in_flight:
-                self.count, self._answered = self.count + 1, asyncio.Event()
-            answered = self._answered
+                self.count, self._on_response = self.count + 1, asyncio.Event()
+            responded = self._on_response
             self._in_flight += 1
             try:
                 response = await send(*given, **options)
             finally:
                 self._in_flight -= 1
                 if not self._in_flight:
-                    answered.set()
-            await answered.wait()
+                    responded.set()
+            await responded.wait()
             return response
 
         return counted

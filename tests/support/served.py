@@ -82,7 +82,7 @@ class Served:
         behind = b"".join(pieces(ApiVersionsRequest(), 0))
         self.wire.arrive(*pieces(message, version), behind)
         self.other.arrive(behind)
-        assert (0, 1) == (len(self.wire.answers()), len(self.other.answers()))
+        assert (0, 1) == (len(self.wire.responses()), len(self.other.responses()))
         self.other.sock.sent.clear()
 
     async def step(self) -> bool:
@@ -101,7 +101,7 @@ class Served:
         raise AssertionError("it never ends")
 
     def response(self, message: Any, version: int) -> Any:
-        first, second = self.wire.answers()
+        first, second = self.wire.responses()
         self.wire.sock.sent.clear()
         decode_response(RESPONSES[ApiVersionsRequest.API_KEY], 0, memoryview(second))
         return decode_response(RESPONSES[message.API_KEY], version, memoryview(first))[1]

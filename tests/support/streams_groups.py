@@ -69,28 +69,28 @@ class Streamer:
 
     def ask(self, epoch, **fields):
         """Send a heartbeat, and return its answer without following it."""
-        answers = []
-        self.send(answers.append, epoch, **fields)
+        responses = []
+        self.send(responses.append, epoch, **fields)
         self.house.settle()
-        return answers[0]
+        return responses[0]
 
     def beat(self, **fields):
         """Send a heartbeat, and return its answer."""
-        answer = self.ask(fields.pop("epoch", self.epoch), **fields)
-        if not answer.error:
-            self.epoch = answer.epoch
+        response = self.ask(fields.pop("epoch", self.epoch), **fields)
+        if not response.error:
+            self.epoch = response.epoch
             self.assignment = (
-                self.assignment if answer.assignment is None else as_assignment(answer.assignment)
+                self.assignment if response.assignment is None else as_assignment(response.assignment)
             )
-        return answer
+        return response
 
     def try_to_join(self):
         return self.beat(epoch=0, owned=NO_TASKS, **self.joining)
 
     def join(self):
         """Join, and return itself."""
-        answer = self.try_to_join()
-        assert ErrorCode.NONE == answer.error, answer
+        response = self.try_to_join()
+        assert ErrorCode.NONE == response.error, response
         return self
 
     def acknowledge(self):

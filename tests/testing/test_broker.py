@@ -38,12 +38,12 @@ def address_of(broker):
 def send(broker, topic, *values, partition=0):
     wire = Wire(address_of(broker))
     try:
-        answer = produce(
+        response = produce(
             wire, topic, partition, build_batch([record(value, timestamp=1) for value in values])
         )
     finally:
         wire.close()
-    assert answer.error_code == 0
+    assert response.error_code == 0
 
 
 def values(broker, topic, partition=None):
@@ -373,14 +373,14 @@ def asked(monkeypatch):
     asked, ask = SimpleNamespace(kinds=[], refusals={}, code=0), Wire.ask
 
     def noted(wire, request, version):
-        answer = ask(wire, request, version)
+        response = ask(wire, request, version)
         kind = type(request)
         asked.kinds.append(kind)
         if asked.refusals.get(kind):
             asked.refusals[kind] -= 1
-            topic = answer.responses[0] if kind is FetchRequest else answer.topics[0]
+            topic = response.responses[0] if kind is FetchRequest else response.topics[0]
             topic.partitions[0].error_code = asked.code
-        return answer
+        return response
 
     monkeypatch.setattr(Wire, "ask", noted)
     return asked
@@ -417,7 +417,7 @@ def test_an_external_broker_that_never_becomes_leader_is_asked_until_the_timeout
 ):
     external.create_topic("t")
     assert [] == external.records("t")
-    monkeypatch.setattr("kbroker.testing.external.ANSWER_SECONDS_MAX", 0.1)
+    monkeypatch.setattr("kbroker.testing.external.RESPONSE_SECONDS_MAX", 0.1)
     asked.refusals, asked.code = {ListOffsetsRequest: 1 << 30}, ErrorCode.NOT_LEADER_OR_FOLLOWER
 
     with pytest.raises(KafkaError) as refused:
@@ -431,7 +431,7 @@ def test_a_topic_that_gets_no_leader_or_does_not_go_is_a_timeout(monkeypatch):
     leaderless = SimpleNamespace(leader_id=-1, error_code=0)
     topic = SimpleNamespace(name="t", is_internal=False, partitions=[leaderless])
     done = SimpleNamespace(error_code=0)
-    monkeypatch.setattr("kbroker.testing.external.ANSWER_SECONDS_MAX", 0.1)
+    monkeypatch.setattr("kbroker.testing.external.RESPONSE_SECONDS_MAX", 0.1)
     monkeypatch.setattr(external, "_metadata", lambda names: SimpleNamespace(topics=[topic]))
     monkeypatch.setattr(
         external, "_ask_controller", lambda *_: SimpleNamespace(topics=[done], responses=[done])

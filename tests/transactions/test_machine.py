@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from kbroker.errors import ErrorCode as E
 from kbroker.model import TopicPartition
 from kbroker.transactions import machine
-from kbroker.transactions.machine import WAIT, Add, Answer, End, Init, Status, Transaction
+from kbroker.transactions.machine import WAIT, Add, End, Init, Status, Transaction, TransactionResponse
 from kbroker.transactions.records import read_state, state_key, state_value
 
 T = frozenset([TopicPartition("t", 0)])
@@ -31,7 +31,7 @@ def loaded(stored):
 
 def error_of(before, request):
     decision = decide(before, request)
-    return "waits" if decision == WAIT else decision.answer.error
+    return "waits" if decision == WAIT else decision.response.error
 
 
 @pytest.mark.parametrize(
@@ -59,8 +59,8 @@ def test_end_txn_answers_by_state_epoch_and_version(status, same_epoch, raising,
 )
 def test_a_stranger_and_a_stale_or_future_epoch_change_nothing(status, producer_id, epoch, error):
     for request in (Add(producer_id, epoch, U), *(End(producer_id, epoch, True, v2) for v2 in (False, True))):
-        assert (None, Answer(error)) == decide(state(status), request)
-    assert (None, Answer(FENCED)) == decide(state(status), Init(1000, producer_id, epoch))
+        assert (None, TransactionResponse(error)) == decide(state(status), request)
+    assert (None, TransactionResponse(FENCED)) == decide(state(status), Init(1000, producer_id, epoch))
 
 
 def test_a_fenced_producer_is_not_told_of_its_successors_commit():
@@ -68,20 +68,20 @@ def test_a_fenced_producer_is_not_told_of_its_successors_commit():
 
 
 def test_a_retried_end_txn_gets_the_same_epoch():
-    prepared, answer = decide(state(Status.ONGOING), End(7, 5, True, True))
+    prepared, response = decide(state(Status.ONGOING), End(7, 5, True, True))
 
-    assert Answer(OK, 7, 6) == answer
-    assert (None, answer) == decide(machine.completed(prepared), End(7, 5, True, True))
+    assert TransactionResponse(OK, 7, 6) == response
+    assert (None, response) == decide(machine.completed(prepared), End(7, 5, True, True))
 
 
 def test_epoch_32766_brings_a_new_producer_id():
-    prepared, answer = decide(state(Status.ONGOING, 32766), End(7, 32766, True, True))
+    prepared, response = decide(state(Status.ONGOING, 32766), End(7, 32766, True, True))
     complete = machine.completed(prepared)
 
     assert (7, 32767) == (prepared.producer_id, prepared.epoch)
-    assert Answer(OK, NEW_ID, 0) == answer
+    assert TransactionResponse(OK, NEW_ID, 0) == response
     assert WAIT == decide(prepared, Add(NEW_ID, 0, T))
-    assert (None, answer) == decide(complete, End(7, 32766, True, True))
+    assert (None, response) == decide(complete, End(7, 32766, True, True))
     assert OK == error_of(complete, Add(NEW_ID, 0, T))
 
 
@@ -90,30 +90,32 @@ def test_an_abort_at_the_last_epoch_raises_it_once_and_ends(epoch):
     aborting, _ = decide(state(Status.ONGOING, epoch), Init(1000, -1, -1))
 
     assert 32767 == aborting.epoch
-    assert Answer(OK, NEW_ID, 1) == decide(machine.completed(aborting), Init(1000, -1, -1)).answer
+    assert (
+        TransactionResponse(OK, NEW_ID, 1) == decide(machine.completed(aborting), Init(1000, -1, -1)).response
+    )
 
 
 def test_init_producer_id_at_the_last_epoch_can_be_repeated():
-    after, answer = decide(state(Status.EMPTY, 32766), Init(1000, 7, 32766))
+    after, response = decide(state(Status.EMPTY, 32766), Init(1000, 7, 32766))
 
-    assert Answer(OK, NEW_ID, 0) == answer == decide(after, Init(1000, 7, 32766)).answer
+    assert TransactionResponse(OK, NEW_ID, 0) == response == decide(after, Init(1000, 7, 32766)).response
 
 
 def test_init_producer_id_repeats_its_answer_only_to_the_producer_that_asked():
-    own, answer = decide(state(Status.EMPTY), Init(1000, 7, 5))
+    own, response = decide(state(Status.EMPTY), Init(1000, 7, 5))
     strangers, _ = decide(state(Status.EMPTY), Init(1000, -1, -1))
 
-    assert Answer(OK, 7, 6) == answer == decide(own, Init(1000, 7, 5)).answer
+    assert TransactionResponse(OK, 7, 6) == response == decide(own, Init(1000, 7, 5)).response
     assert FENCED == error_of(strangers, Init(1000, 7, 5))
 
 
 @pytest.mark.parametrize("epoch", [5, 32766])
 @pytest.mark.parametrize("status", [Status.EMPTY, Status.COMPLETE_COMMIT])
 def test_init_producer_id_repeats_its_answer_after_the_state_was_loaded_from_the_log(status, epoch):
-    own, answer = decide(state(status, epoch), Init(1000, 7, epoch))
+    own, response = decide(state(status, epoch), Init(1000, 7, epoch))
     strangers, _ = decide(state(status, epoch), Init(1000, -1, -1))
 
-    assert answer == decide(loaded(own), Init(1000, 7, epoch)).answer
+    assert response == decide(loaded(own), Init(1000, 7, epoch)).response
     assert FENCED == error_of(loaded(strangers), Init(1000, 7, epoch))
 
 
@@ -127,8 +129,8 @@ def test_a_time_out_fences_and_an_abort_recovers():
 
     assert FENCED == error_of(complete, Add(7, 5, T)) == error_of(complete, End(7, 5, True, True))
     assert FENCED == error_of(complete, End(7, 5, False, False))
-    assert Answer(OK, 7, 6) == decide(complete, End(7, 5, False, True)).answer
-    assert Answer(OK, 7, 6) == decide(complete, Init(1000, 7, 5)).answer
+    assert TransactionResponse(OK, 7, 6) == decide(complete, End(7, 5, False, True)).response
+    assert TransactionResponse(OK, 7, 6) == decide(complete, Init(1000, 7, 5)).response
 
 
 def test_the_time_out_counts_from_the_first_partition():
@@ -136,11 +138,13 @@ def test_the_time_out_counts_from_the_first_partition():
     second, _ = decide(first, Add(7, 5, U), now_ms=9000)
 
     assert (65_000, T | U) == (second.deadline_ms, second.partitions)
-    assert (None, Answer(OK)) == decide(second, Add(7, 5, T))
+    assert (None, TransactionResponse(OK)) == decide(second, Add(7, 5, T))
 
 
 def test_a_verification_names_the_partitions_that_were_not_added():
-    assert (None, Answer(OK, missing=U)) == decide(state(Status.ONGOING), Add(7, 5, T | U, verify_only=True))
+    assert (None, TransactionResponse(OK, missing=U)) == decide(
+        state(Status.ONGOING), Add(7, 5, T | U, verify_only=True)
+    )
 
 
 def test_the_record_of_a_state_has_kafkas_bytes():
@@ -165,8 +169,8 @@ def test_every_state_is_read_back_from_its_record_and_no_producer_gets_the_last_
         else:
             init = Init(1000, *own) if flag else Init(1000, -1, -1)
             request = {"i": init, "a": Add(*own, T, flag)}.get(kind, End(*own, kind == "c", flag))
-            after, answer = decide(current, request)
-            assert answer is None or answer.epoch < 32767
+            after, response = decide(current, request)
+            assert response is None or response.epoch < 32767
             current = after or current
         assert current == loaded(current)
 
@@ -179,6 +183,8 @@ def test_after_a_restore_the_former_producer_is_fenced_and_a_new_one_gets_a_new_
         return machine.decide_restored(state(status), request, 2000, lambda: NEW_ID)
 
     for request in (Add(7, 5, U), End(7, 5, True, False), End(7, 5, True, True), Init(1000, 7, 5)):
-        assert (None, Answer(FENCED)) == decide_restored(request)
+        assert (None, TransactionResponse(FENCED)) == decide_restored(request)
     waits = status in machine.OPEN  # until the transaction has ended
-    assert (None if waits else Answer(OK, NEW_ID, 0)) == decide_restored(Init(1000, -1, -1)).answer
+    assert (None if waits else TransactionResponse(OK, NEW_ID, 0)) == decide_restored(
+        Init(1000, -1, -1)
+    ).response

@@ -13,7 +13,7 @@ MARKERS_PER_STEP = items_per_step(MARKER_ITEMS)
 
 
 def test_only_calls_of_the_same_producer_wait_for_a_wide_transaction():
-    clock, visited, answered = ManualClock(), [], []
+    clock, visited, completed = ManualClock(), [], []
 
     def hosted(topic, index):
         visited.append(topic)
@@ -22,7 +22,7 @@ def test_only_calls_of_the_same_producer_wait_for_a_wide_transaction():
     def write(topic, producer_id, count):
         partitions = [(TopicPartition(topic, index), -1) for index in range(count)]
         marker = EndMarker(producer_id, 0, True, 0, False)
-        writer.write_all(marker, partitions, lambda errors: answered.append((topic, len(errors))))
+        writer.write_all(marker, partitions, lambda errors: completed.append((topic, len(errors))))
 
     writer = MarkerWriter(SimpleNamespace(hosted=hosted), None, scheduler_on(clock).transactions)
     write("wide", 1, 3 * MARKERS_PER_STEP)
@@ -34,4 +34,4 @@ def test_only_calls_of_the_same_producer_wait_for_a_wide_transaction():
         clock.advance(0)
     write("next", 1, 1)
 
-    assert [("other", 1), ("wide", 3 * MARKERS_PER_STEP), ("repeated", 1), ("next", 1)] == answered
+    assert [("other", 1), ("wide", 3 * MARKERS_PER_STEP), ("repeated", 1), ("next", 1)] == completed

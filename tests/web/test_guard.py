@@ -16,7 +16,7 @@ async def response_to(path="/", **headers):
 
     guard = Guard(
         Response(200, "text/plain", b"page"),
-        answers_to=lambda name: name in ("kafka.test", "localhost"),
+        accepts_host=lambda name: name in ("kafka.test", "localhost"),
         refusal=lambda offence: Response(STATUSES[offence], "text/plain", b""),
         origin=PUBLIC,
     )

@@ -64,7 +64,7 @@ async def _ask(cluster: Cluster, report: Report) -> DescribeMovesResponse | None
     except (KafkaError, Unreachable, Disconnected) as error:
         if isinstance(error, KafkaError) and not error.code.retriable:
             raise
-        report.no_answer(error)
+        report.no_response(error)
         return None
 
 
@@ -96,7 +96,7 @@ class Report:
         self._tell(obstacles)
         return list(obstacles.values())
 
-    def no_answer(self, error: Exception) -> None:
+    def no_response(self, error: Exception) -> None:
         self.last = printable(f"no controller is responding: {say(error)}")
         self._tell({"no answer": self.last})
 

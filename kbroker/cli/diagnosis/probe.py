@@ -25,7 +25,7 @@ from kbroker.protocol.messages.api_versions import ApiVersionsRequest, ApiVersio
 from kbroker.text.bootstrap import DEFAULT_PORT
 
 STEP_SECONDS_MAX = 5.0
-ANSWER_BYTES_MAX = 1 << 20
+RESPONSE_BYTES_MAX = 1 << 20
 EXPIRES_SOON_DAYS = 30
 DAY_SECONDS = 86_400
 
@@ -241,19 +241,19 @@ def _check_kafka(
 ) -> None:
     check = f"{source.name}: Kafka"
     try:
-        first, answer = _ask_versions(stream)
+        first, response = _ask_versions(stream)
     except TimeoutError:
         said = f"{address} accepts connections but did not respond within {STEP_SECONDS_MAX:.0f} s"
         raise _Stop(failed(check, said, _SILENT)) from None
     except OSError as error:
-        raise _Stop(failed(check, *_why_no_answer(address, error, tls, any_tls))) from None
+        raise _Stop(failed(check, *_why_no_response(address, error, tls, any_tls))) from None
     except ProtocolError as error:
         raise _Stop(
             failed(check, f"{address} sent an invalid Kafka response: {error}", _WRONG_PORT)
         ) from None
-    if answer is None:
+    if response is None:
         raise _Stop(failed(check, *_why_not_kafka(address, first, tls, any_tls)))
-    judged = _check_versions(check, answer)
+    judged = _check_versions(check, response)
     if judged.status == "failed":
         raise _Stop(judged)
     findings.append(judged)
@@ -272,10 +272,10 @@ def _ask_versions(stream: socket.socket) -> tuple[bytes, ApiVersionsResponse | N
     stream.sendall(b"".join(map(bytes, encode_request(ApiVersionsRequest(), 0, 1, CLIENT_ID))))  # type: ignore[arg-type]
     first = _receive_exactly(stream, 4)
     size = int.from_bytes(first, "big")
-    if not 10 <= size <= ANSWER_BYTES_MAX:
+    if not 10 <= size <= RESPONSE_BYTES_MAX:
         return first, None
-    _, answer = decode_response(ApiVersionsResponse, 0, memoryview(_receive_exactly(stream, size)))
-    return first, answer
+    _, response = decode_response(ApiVersionsResponse, 0, memoryview(_receive_exactly(stream, size)))
+    return first, response
 
 
 def _receive_exactly(stream: socket.socket, size: int) -> bytes:
@@ -288,7 +288,7 @@ def _receive_exactly(stream: socket.socket, size: int) -> bytes:
     return data
 
 
-def _why_no_answer(
+def _why_no_response(
     address: Address, error: OSError, tls: ssl.SSLContext | None, any_tls: ssl.SSLContext
 ) -> tuple[str, str]:
     if tls is None and _speaks_tls(address, any_tls):
@@ -329,8 +329,8 @@ def _why_not_kafka(
     return f"the server at {address} is not Kafka. It responded with {first!r}", _WRONG_PORT
 
 
-def _check_versions(check: str, answer: ApiVersionsResponse) -> Finding:
-    known = {api.api_key: api for api in answer.api_keys}
+def _check_versions(check: str, response: ApiVersionsResponse) -> Finding:
+    known = {api.api_key: api for api in response.api_keys}
     for key, (name, oldest, since) in NEEDED.items():
         newest = known[key].max_version if key in known else None
         if newest is None or newest < oldest:

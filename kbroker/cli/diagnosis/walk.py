@@ -383,8 +383,8 @@ async def _send(cluster: Cluster, topic: str, partition: int, value: bytes) -> P
     batch = build_batch([Record(-1, time.time_ns() // 1_000_000, b"doctor", value)])
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=partition, records=batch)])
     leader = await cluster.leader(topic, partition)
-    answer = await leader.ask(ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS, topic_data=[data]), newest=12)
-    part = answer.responses[0].partition_responses[0]
+    response = await leader.ask(ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS, topic_data=[data]), newest=12)
+    part = response.responses[0].partition_responses[0]
     if part.error_code:
         raise KafkaError(code_of(part.error_code), part.error_message)
     assert isinstance(part, PartitionProduceResponse)

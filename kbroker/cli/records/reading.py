@@ -311,10 +311,10 @@ async def check_until(cluster: Cluster, tps: list[PartitionKey], until: Position
 
 async def read_to_ends(reader: Reader, chosen: list[PartitionKey], where: Position) -> None:
     """Read the partitions up to their end offsets, leaving unavailable ones for last because they may fail."""
-    answering = await known_offsets(reader.cluster, chosen, LATEST)
-    starts = await _offsets_at(reader, [each for each in chosen if each in answering], where)
-    stops = await reader.read_stored(starts, answering)
-    if (missing := [each for each in chosen if each not in answering]) and reader.left != 0:
+    responding = await known_offsets(reader.cluster, chosen, LATEST)
+    starts = await _offsets_at(reader, [each for each in chosen if each in responding], where)
+    stops = await reader.read_stored(starts, responding)
+    if (missing := [each for each in chosen if each not in responding]) and reader.left != 0:
         _report_waiting(missing)
         starts = await _offsets_at(reader, missing, where)
         stops |= await reader.read_stored(starts, await offsets_of(reader.cluster, missing, END))
@@ -323,12 +323,12 @@ async def read_to_ends(reader: Reader, chosen: list[PartitionKey], where: Positi
 
 async def follow(reader: Reader, chosen: list[PartitionKey], where: Position) -> None:
     """Read the partitions indefinitely. An unavailable partition is added as soon as its leader responds."""
-    answering = list(await known_offsets(reader.cluster, chosen, LATEST)) or chosen
-    starts = await _offsets_at(reader, sorted(answering), where)
+    responding = list(await known_offsets(reader.cluster, chosen, LATEST)) or chosen
+    starts = await _offsets_at(reader, sorted(responding), where)
     while missing := [each for each in chosen if each not in starts]:
         _report_waiting(missing)
         reading = asyncio.create_task(reader.read(starts, None), name="reading")
-        waiting = asyncio.create_task(_until_some_answer(reader.cluster, missing), name="waiting")
+        waiting = asyncio.create_task(_until_some_respond(reader.cluster, missing), name="waiting")
         if reading in await until_one_ends([reading, waiting]):
             return reading.result()
         returned = await _offsets_at(reader, sorted(waiting.result()), where)
@@ -338,7 +338,7 @@ async def follow(reader: Reader, chosen: list[PartitionKey], where: Position) ->
     await reader.read(starts, None)
 
 
-async def _until_some_answer(cluster: Cluster, tps: list[PartitionKey]) -> list[PartitionKey]:
+async def _until_some_respond(cluster: Cluster, tps: list[PartitionKey]) -> list[PartitionKey]:
     while True:
         await asyncio.sleep(ASK_AGAIN_SECONDS)
         cluster.forget_silence()

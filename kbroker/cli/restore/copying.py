@@ -80,7 +80,7 @@ class Copying:
         self._target = target
         self._entries = entries
         self._on_faults = on_faults
-        self._answers: dict[int, RestoreRecordsResponse] = {}  # the latest response for each partition
+        self._responses: dict[int, RestoreRecordsResponse] = {}  # the latest response for each partition
         self._sending: deque[_Request] = deque()
         self._last: dict[int, _Request] = {}  # the most recently queued request for each partition
         self._on_progress: Callable[[int], None] = lambda size: None
@@ -88,7 +88,7 @@ class Copying:
     @property
     def open_producer_ids(self) -> set[int]:
         """The producers that have an open transaction in some partition."""
-        return {each for answer in self._answers.values() for each in answer.open_producer_ids}
+        return {each for response in self._responses.values() for each in response.open_producer_ids}
 
     async def plan(self, expired_before_ms: int = 0) -> Plan:
         """Query each leader's log end offset, and return the bucket reads for the untiered records that are still missing.
@@ -97,7 +97,7 @@ class Copying:
         `expired_before_ms`.
         """
         await self._ask_all(lambda entry: {})
-        wanted = [(entry, self._answers[entry.partition].end_offset) for entry in self._entries]
+        wanted = [(entry, self._responses[entry.partition].end_offset) for entry in self._entries]
         faults = await self.archives.survey(wanted, expired_before_ms)
         wanted = [
             (replace(entry, start=max(entry.start, self.archives.end_of(entry.partition))), offset)
@@ -133,7 +133,7 @@ class Copying:
         await self._ask_all(
             lambda entry: {"is_last": True, "committed_producer_ids": list(committed_in(entry))}
         )
-        return [self._answers[entry.partition] for entry in self._entries]
+        return [self._responses[entry.partition] for entry in self._entries]
 
     async def _send_faults(self, plan: Plan) -> None:
         self._on_faults(plan.faults)
@@ -199,8 +199,8 @@ class Copying:
         self._on_progress(request.size_bytes)
 
     async def _ask(self, entry: PartitionEntry, **fields: Any) -> None:
-        before = self._answers.get(entry.partition)
-        answer = self._answers[entry.partition] = await self._target.send(
+        before = self._responses.get(entry.partition)
+        response = self._responses[entry.partition] = await self._target.send(
             self._cluster,
             entry.partition,
             start_offset=entry.start,
@@ -208,18 +208,18 @@ class Copying:
             reached_offset=0 if before is None else before.end_offset,
             **fields,
         )
-        if before is not None and answer.gaps:
-            _keep_aborted(before, answer)
+        if before is not None and response.gaps:
+            _keep_aborted(before, response)
 
 
-def _keep_aborted(before: RestoreRecordsResponse, answer: RestoreRecordsResponse) -> None:
-    """Merge the aborted offset range of each gap from the leader's previous response, `before`, into `answer`.
+def _keep_aborted(before: RestoreRecordsResponse, response: RestoreRecordsResponse) -> None:
+    """Merge the aborted offset range of each gap from the leader's previous response, `before`, into `response`.
 
     A gap is an offset range that is missing from the backup. A leader no longer reports the aborted offsets once it
     has offloaded them to tiered storage.
     """
     known = {gap.base: gap for gap in before.gaps if gap.aborted_end}
-    for gap in answer.gaps:
+    for gap in response.gaps:
         if old := known.get(gap.base):
             gap.aborted_base = min(each.aborted_base for each in (old, gap) if each.aborted_end)
             gap.aborted_end = max(old.aborted_end, gap.aborted_end)

@@ -43,19 +43,19 @@ async def require(
         for each in (Operation.WRITE, *on_topic)
     ]
     rights += [Right(operation=Operation.READ, resource_type=Resource.GROUP, name=each) for each in groups]
-    answer = await connection.ask(RestoreRecordsRequest(topic=wish.target, partition=-1, rights=rights))
-    missing = answer.missing_rights
-    if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+    response = await connection.ask(RestoreRecordsRequest(topic=wish.target, partition=-1, rights=rights))
+    missing = response.missing_rights
+    if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         missing = [Right(operation=Operation.ALTER, resource_type=Resource.CLUSTER)]
     if missing:
         lacks = (
             f"the user does not have {', '.join(map(_in_words, missing))} "
-            f"({ErrorCode(answer.error_code).name})"
+            f"({ErrorCode(response.error_code).name})"
         )
         grants = (f"    {_grant(each, wish)}" for each in missing)
         ask = f"Ask an administrator to {wish.commands.administrator_steps}:"
         raise Failure("\n".join([printable(f"{lacks}. Nothing was changed. {ask}"), *grants]))
-    raise_error(answer)
+    raise_error(response)
 
 
 def _in_words(right: Right) -> str:

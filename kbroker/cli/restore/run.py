@@ -134,7 +134,7 @@ class _Restore:
         target = there if there is not None and goes_on else await targets.create(cluster, origin, wish)
         try:
             configs = await targets.keep_retention(cluster, target, origin, wish)
-            answers = await self._fill(target, configs)
+            responses = await self._fill(target, configs)
             await targets.keep_sealing_stopped(cluster, target, origin, configs)
             await targets.raise_epochs(cluster, target, origin)
             await in_portions(lambda group: self._commit(group, offsets[group]), list(offsets))
@@ -146,7 +146,7 @@ class _Restore:
             )
             raise
         return self._result(
-            target, answers, list(offsets), is_suspended=configs.get(RETENTION_SUSPENDED) == "true"
+            target, responses, list(offsets), is_suspended=configs.get(RETENTION_SUSPENDED) == "true"
         )
 
     def _check_faults(self, topic: str, faults: list[Fault]) -> None:
@@ -231,15 +231,15 @@ class _Restore:
     def _result(
         self,
         target: TopicWriter,
-        answers: list[RestoreRecordsResponse],
+        responses: list[RestoreRecordsResponse],
         restored_groups: list[str],
         *,
         is_suspended: bool,
     ) -> dict[str, Any]:
         topic, summary = self._origin.topic, self._origin.point.summary
         missing: list[dict[str, Any]] = []
-        for entry, answer in zip(topic.entries, answers, strict=True):
-            for gap in answer.gaps:
+        for entry, response in zip(topic.entries, responses, strict=True):
+            for gap in response.gaps:
                 aborted = [gap.aborted_base, gap.aborted_end - 1] if gap.aborted_end else None
                 missing.append(
                     {"partition": entry.partition, "first": gap.base, "last": gap.end - 1, "aborted": aborted}
@@ -257,8 +257,8 @@ class _Restore:
             "time": time_text(summary.time_ms),
             "bytes": topic.data_bytes,
             "partitions": [
-                {"partition": entry.partition, "start": entry.start, "end": answer.end_offset}
-                for entry, answer in zip(topic.entries, answers, strict=True)
+                {"partition": entry.partition, "start": entry.start, "end": response.end_offset}
+                for entry, response in zip(topic.entries, responses, strict=True)
             ],
             "groups": restored_groups,
             "missing": missing,

@@ -17,7 +17,7 @@ logger = logs.get_logger("start")
 
 # How long startup waits for the host name lookup, which normally takes milliseconds. The resolver's own timeout is 10 s
 # or more, which is long enough for a supervisor to kill the broker.
-ANSWER_SECONDS_MAX = 1.0
+LOOKUP_SECONDS_MAX = 1.0
 
 CURE = "set advertised.listeners=PLAINTEXT://HOST:PORT with a host that clients can reach"
 
@@ -30,7 +30,7 @@ class NameService(Protocol):
     def getnameinfo(self, address: tuple[str, int], flags: int) -> tuple[str, str]: ...
 
 
-def canonical_host_name(names: NameService = socket, seconds_max: float = ANSWER_SECONDS_MAX) -> str:
+def canonical_host_name(names: NameService = socket, seconds_max: float = LOOKUP_SECONDS_MAX) -> str:
     """Return this machine's canonical host name. If the lookup fails, log a warning and return the short name.
 
     Clients on other machines can resolve a name like kafka-0.kafka.shop.svc.cluster.local, but often not kafka-0.
@@ -48,19 +48,19 @@ def canonical_host_name(names: NameService = socket, seconds_max: float = ANSWER
     asking = threading.Thread(target=ask, name="host-name", daemon=True)
     asking.start()
     asking.join(seconds_max)
-    answer = found[0] if found else TimeoutError(f"no response within {seconds_max:g} s")
-    if isinstance(answer, str):
-        if answer.partition(".")[0] == "localhost" != own.partition(".")[0]:
+    result = found[0] if found else TimeoutError(f"no response within {seconds_max:g} s")
+    if isinstance(result, str):
+        if result.partition(".")[0] == "localhost" != own.partition(".")[0]:
             logger.warning(
                 "this machine's canonical name is localhost: clients on others are told so and find no broker",
                 host=own,
                 cure=CURE,
             )
-        return answer
+        return result
     logger.warning(
         "the name service does not know this machine: clients are told its short name",
         host=own,
-        why=str(answer.strerror or answer),
+        why=str(result.strerror or result),
         cure=CURE,
     )
     return own

@@ -223,9 +223,9 @@ async def list_(session: Session, internal: bool) -> None:
       kbroker topic list --all -o json
     """
     async with session.cluster() as cluster:
-        answer = await cluster.metadata(None)
+        response = await cluster.metadata(None)
     topics = sorted(
-        (topic for topic in answer.topics if internal or not topic.is_internal),
+        (topic for topic in response.topics if internal or not topic.is_internal),
         key=lambda topic: topic.name or "",
     )
     rows = [

@@ -40,8 +40,8 @@ async def describe(cluster: Cluster, filters: Sequence[AclFilter]) -> list[Acl]:
     connection = await cluster.any()
     requests = [DescribeAclsRequest(**_fields(wanted)) for wanted in filters]
     found: set[Acl] = set()
-    for answer in await in_portions(connection.ask, requests):
-        raise_error(answer)
+    for response in await in_portions(connection.ask, requests):
+        raise_error(response)
         found.update(
             Acl(
                 of.resource_type,
@@ -52,7 +52,7 @@ async def describe(cluster: Cluster, filters: Sequence[AclFilter]) -> list[Acl]:
                 each.operation,
                 each.permission_type,
             )
-            for of in answer.resources
+            for of in response.resources
             for each in of.acls
         )
     return sorted(found)

@@ -80,15 +80,15 @@ async def _ask_controller(cluster: Cluster, seconds: float) -> RestorePoint:
             "kbroker 0.11 or later on all brokers"
         )
     request = CreateRestorePointRequest(timeout_ms=min(int(seconds * 1000), _TIMEOUT_MS_MAX))
-    answer = await controller.ask(request, within=seconds + cluster.short_wait_seconds)
-    raise_error(answer)
+    response = await controller.ask(request, within=seconds + cluster.short_wait_seconds)
+    raise_error(response)
     return RestorePoint(
-        answer.url,
-        answer.point,
-        answer.point_time_ms,
-        answer.left_out_topics,
-        answer.has_archives,
-        answer.warnings,
+        response.url,
+        response.point,
+        response.point_time_ms,
+        response.left_out_topics,
+        response.has_archives,
+        response.warnings,
     )
 
 

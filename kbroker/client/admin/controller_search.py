@@ -23,7 +23,7 @@ from kbroker.protocol.messages.metadata import MetadataRequest
 # An address that accepts no connection within this time counts as gone. TCP has sent its SYN three times by then.
 CONNECT_SECONDS = 4.0
 # The time limit for the login and all requests at one address. A slower broker is reported as `Finding.FAILED`.
-ANSWER_SECONDS = 15.0
+RESPONSE_SECONDS = 15.0
 # A broker that reports no controller is asked again after this time, which is long enough for an election.
 ELECTION_SECONDS = 3.0
 
@@ -39,7 +39,7 @@ class Finding(IntEnum):
     CONTROLLER = 5
 
 
-class Answer(NamedTuple):
+class ProbeResult(NamedTuple):
     """The result of probing a broker's address, with the error if the broker could not be queried."""
 
     finding: Finding
@@ -49,7 +49,7 @@ class Answer(NamedTuple):
 
 def ask_all(
     brokers: Mapping[int, Sequence[Endpoint]], cluster_id: str, settings: ClientSettings
-) -> dict[int, Answer]:
+) -> dict[int, ProbeResult]:
     """Probe each broker that has an address, and return the results.
 
     Blocks, and raises ClientError for invalid TLS options.
@@ -65,44 +65,46 @@ class _Search(NamedTuple):
     settings: ClientSettings
     tls: ssl.SSLContext | None
 
-    async def ask_all(self, brokers: Mapping[int, Sequence[Endpoint]]) -> dict[int, Answer]:
+    async def ask_all(self, brokers: Mapping[int, Sequence[Endpoint]]) -> dict[int, ProbeResult]:
         # Use one resolver thread per address, so that a live broker's DNS lookup does not wait behind lookups that
         # hang.
         names = sum(map(len, brokers.values()))
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(names + 1))
-        answers = await asyncio.gather(*map(self._ask_broker, brokers.values()))
-        return dict(zip(brokers, answers, strict=True))
+        results = await asyncio.gather(*map(self._ask_broker, brokers.values()))
+        return dict(zip(brokers, results, strict=True))
 
-    async def _ask_broker(self, endpoints: Sequence[Endpoint]) -> Answer:
-        answers = await asyncio.gather(*map(self._ask_at, endpoints))
+    async def _ask_broker(self, endpoints: Sequence[Endpoint]) -> ProbeResult:
+        results = await asyncio.gather(*map(self._ask_at, endpoints))
         # An address that could not be queried may still be this broker's, so a different cluster at another of its
         # addresses does not prove that the broker is gone.
-        if any(each.error for each in answers):
-            answers = [each for each in answers if each.finding != Finding.OTHER_CLUSTER]
-        return max(answers, key=lambda each: each.finding)
+        if any(each.error for each in results):
+            results = [each for each in results if each.finding != Finding.OTHER_CLUSTER]
+        return max(results, key=lambda each: each.finding)
 
-    async def _ask_at(self, endpoint: Endpoint) -> Answer:
+    async def _ask_at(self, endpoint: Endpoint) -> ProbeResult:
         address = Address(endpoint.host, endpoint.port)
         if not await _takes_connections(address):
-            return Answer(Finding.GONE, address)
+            return ProbeResult(Finding.GONE, address)
         tls = self.tls if endpoint.has_tls else None
         # Log in only if the listener's use of TLS matches the settings, so that a password meant for TLS is never sent in
         # plaintext.
         sasl = self.settings.sasl if endpoint.has_sasl and endpoint.has_tls == self.settings.tls else None
         if (endpoint.has_tls and tls is None) or (endpoint.has_sasl and sasl is None):
-            return Answer(Finding.NEEDS_OPTIONS, address, ClientError(f"{address} needs {endpoint.protocol}"))
+            return ProbeResult(
+                Finding.NEEDS_OPTIONS, address, ClientError(f"{address} needs {endpoint.protocol}")
+            )
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(RESPONSE_SECONDS):
                 connection = await connect(address, tls, self.settings.client_id, sasl)
                 try:
-                    return Answer(await self._ask(connection), address)
+                    return ProbeResult(await self._ask(connection), address)
                 finally:
                     await connection.close()
         except TimeoutError:
-            late = ClientError(f"{address} did not respond within {ANSWER_SECONDS:.0f} s")
-            return Answer(Finding.FAILED, address, late)
+            late = ClientError(f"{address} did not respond within {RESPONSE_SECONDS:.0f} s")
+            return ProbeResult(Finding.FAILED, address, late)
         except (ClientError, KafkaError) as error:
-            return Answer(Finding.FAILED, address, error)
+            return ProbeResult(Finding.FAILED, address, error)
 
     async def _ask(self, connection: Connection) -> Finding:
         found = (await connection.ask(MetadataRequest(topics=[]))).cluster_id

@@ -51,9 +51,9 @@ async def list_groups(cluster: Cluster) -> list[ListedGroup]:
 
     async def groups_of(node: int) -> list[ListedGroup]:
         async def ask() -> list[ListedGroup]:
-            answer = await (await cluster.broker(node)).ask(ListGroupsRequest())
-            raise_error(answer)
-            return list(answer.groups)
+            response = await (await cluster.broker(node)).ask(ListGroupsRequest())
+            raise_error(response)
+            return list(response.groups)
 
         return await cluster.retry(ask)
 
@@ -125,8 +125,8 @@ async def delete_group(cluster: Cluster, group: str) -> None:
     """Delete an empty group and its offsets."""
 
     async def delete() -> None:
-        answer = await (await cluster.coordinator(group)).ask(DeleteGroupsRequest(groups_names=[group]))
-        error = error_of(answer.results[0])
+        response = await (await cluster.coordinator(group)).ask(DeleteGroupsRequest(groups_names=[group]))
+        error = error_of(response.results[0])
         if error is not None:
             raise KafkaError(error.code, f"there is no group {group!r}" if error.code == _NOT_FOUND else None)
 
@@ -152,10 +152,10 @@ async def committed(
     async def fetch() -> dict[PartitionKey, Committed]:
         coordinator = await cluster.coordinator(group)
         request.require_stable = require_stable and coordinator.version(OffsetFetchRequest) >= 7
-        answer = await coordinator.ask(request, oldest=2, newest=ONE_GROUP)
-        raise_error(answer)
+        response = await coordinator.ask(request, oldest=2, newest=ONE_GROUP)
+        raise_error(response)
         found = {}
-        for topic in answer.topics:
+        for topic in response.topics:
             for part in topic.partitions:
                 if part.error_code:
                     raise error_about(f"{topic.name}-{part.partition_index}", part.error_code)
@@ -178,11 +178,11 @@ async def pending_in_transactions(
     """Return those of `tps` in which an open transaction has sent an offset for the group. Asks only once."""
     request = OffsetFetchRequest(group_id=group, topics=_by_topic(tps), require_stable=True)
     coordinator = await cluster.coordinator(group)
-    answer = await coordinator.ask(request, oldest=ONE_GROUP, newest=ONE_GROUP)
-    raise_error(answer)
+    response = await coordinator.ask(request, oldest=ONE_GROUP, newest=ONE_GROUP)
+    raise_error(response)
     return {
         (topic.name, part.partition_index)
-        for topic in answer.topics
+        for topic in response.topics
         for part in topic.partitions
         if part.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT
     }
@@ -248,11 +248,11 @@ async def commit(
     commits = Commits(group)
 
     async def send() -> None:
-        answer = await (await cluster.coordinator(group)).ask(request, newest=TOPIC_NAMES)
+        response = await (await cluster.coordinator(group)).ask(request, newest=TOPIC_NAMES)
         commits.check(
             {
                 (topic.name, part.partition_index): part.error_code
-                for topic in answer.topics
+                for topic in response.topics
                 for part in topic.partitions
             }
         )
@@ -279,11 +279,11 @@ async def delete_offsets(
     )
 
     async def delete() -> dict[PartitionKey, KafkaError | None]:
-        answer = await (await cluster.coordinator(group)).ask(request)
-        raise_error(answer)
+        response = await (await cluster.coordinator(group)).ask(request)
+        raise_error(response)
         return {
             (topic.name, part.partition_index): error_of(part)
-            for topic in answer.topics
+            for topic in response.topics
             for part in topic.partitions
         }
 

@@ -36,18 +36,18 @@ async def disk_use(
     request = DescribeLogDirsRequest(topics=None if topics is None else asked)
 
     async def ask(node: int) -> DiskUse | None:
-        answer = await (await cluster.broker(node)).ask(request)
-        if answer.error_code and or_nothing:
+        response = await (await cluster.broker(node)).ask(request)
+        if response.error_code and or_nothing:
             return None
-        raise_error(answer)
-        return _summed(answer)
+        raise_error(response)
+        return _summed(response)
 
-    answers = await cluster.ask_each(list(cluster.brokers), ask)
-    return {node: use for node, use in answers.items() if use is not None}
+    responses = await cluster.ask_each(list(cluster.brokers), ask)
+    return {node: use for node, use in responses.items() if use is not None}
 
 
-def _summed(answer: DescribeLogDirsResponse) -> DiskUse | None:
-    working = [each for each in answer.results if not each.error_code]
+def _summed(response: DescribeLogDirsResponse) -> DiskUse | None:
+    working = [each for each in response.results if not each.error_code]
     if not working:
         return None
     has_space = all(each.total_bytes >= 0 for each in working)

@@ -59,9 +59,9 @@ async def accept_loss(cluster: Cluster, topics: list[str]) -> list[str]:
             raise TooOld(
                 f"the broker at {connection.address} does not track data loss. This requires kbroker 0.12 or later"
             )
-        answer = await connection.ask(AcceptLossRequest(topics=topics))
-        raise_error(answer)
-        return list(answer.topics)
+        response = await connection.ask(AcceptLossRequest(topics=topics))
+        raise_error(response)
+        return list(response.topics)
 
     return await cluster.retry(ask)
 
@@ -108,11 +108,11 @@ async def elect(
 
 
 async def _elect(cluster: Cluster, request: ElectLeadersRequest) -> dict[PartitionKey, KafkaError | None]:
-    answer = await (await cluster.controller()).ask(request, oldest=1)
-    raise_error(answer)
+    response = await (await cluster.controller()).ask(request, oldest=1)
+    raise_error(response)
     return {
         (topic.topic, each.partition_id): error_of(each)
-        for topic in answer.replica_election_results
+        for topic in response.replica_election_results
         for each in topic.partition_result
         if each.error_code != ErrorCode.ELECTION_NOT_NEEDED
     }

@@ -16,8 +16,8 @@ async def describe_moves(
 ) -> DescribeMovesResponse:
     """Return the controller's planned replica moves, optionally as if it balanced replicas or removed these brokers."""
     request = DescribeMovesRequest(balance=balance, remove=list(remove), include_moves=include_moves)
-    answer: DescribeMovesResponse = await _ask_controller(cluster, request)
-    return answer
+    response: DescribeMovesResponse = await _ask_controller(cluster, request)
+    return response
 
 
 async def alter_moves(
@@ -35,8 +35,8 @@ async def _ask_controller(cluster: Cluster, request: Message) -> Any:
                 f"the controller at {controller.address} cannot move replicas automatically. This requires "
                 "kbroker 0.4 or later on all brokers"
             )
-        answer = await controller.ask(request)
-        raise_error(answer)
-        return answer
+        response = await controller.ask(request)
+        raise_error(response)
+        return response
 
     return await cluster.retry(ask)

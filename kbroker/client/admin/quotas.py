@@ -30,11 +30,11 @@ async def describe_quotas(cluster: Cluster, entity: Entity, *, strict: bool = Tr
         )
         for kind, name in entity.items()
     ]
-    answer = await (await cluster.any()).ask(
+    response = await (await cluster.any()).ask(
         DescribeClientQuotasRequest(components=components, strict=strict)
     )
-    raise_error(answer)
-    return list(answer.entries or ())
+    raise_error(response)
+    return list(response.entries or ())
 
 
 async def alter_quotas(

@@ -101,8 +101,8 @@ async def reassign(cluster: Cluster, targets: Targets) -> None:
     request = AlterPartitionReassignmentsRequest(topics=list(topics.values()))
 
     async def send() -> None:
-        answer = await (await cluster.controller()).ask(request)
-        for result in (answer, *(each for topic in answer.responses for each in topic.partitions)):
+        response = await (await cluster.controller()).ask(request)
+        for result in (response, *(each for topic in response.responses for each in topic.partitions)):
             raise_error(result)
 
     await cluster.retry(send)
@@ -112,13 +112,13 @@ async def moves(cluster: Cluster) -> Targets:
     """Return the target replicas of each partition that is being reassigned."""
 
     async def ask() -> Targets:
-        answer = await (await cluster.controller()).ask(ListPartitionReassignmentsRequest())
-        raise_error(answer)
+        response = await (await cluster.controller()).ask(ListPartitionReassignmentsRequest())
+        raise_error(response)
         return {
             (topic.name, each.partition_index): [
                 one for one in each.replicas if one not in each.removing_replicas
             ]
-            for topic in answer.topics
+            for topic in response.topics
             for each in topic.partitions
         }
 

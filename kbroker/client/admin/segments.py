@@ -56,13 +56,13 @@ async def segments_of(cluster: Cluster, topic: str) -> TopicSegments | None:
         connection = await cluster.broker(node)
         if not connection.offers(DescribeSegmentsRequest):
             return None
-        answer: DescribeSegmentsResponse = await connection.ask(DescribeSegmentsRequest(topic=topic))
-        return answer
+        response: DescribeSegmentsResponse = await connection.ask(DescribeSegmentsRequest(topic=topic))
+        return response
 
     found = TopicSegments({})
-    for node, answer in (await cluster.ask_each(list(cluster.brokers), ask)).items():
-        if answer is None or answer.error_code:
+    for node, response in (await cluster.ask_each(list(cluster.brokers), ask)).items():
+        if response is None or response.error_code:
             return None
-        for part in answer.partitions:
+        for part in response.partitions:
             found.replicas.setdefault(part.partition, {})[node] = part.segments
     return found

@@ -37,10 +37,10 @@ async def start_offsets(cluster: Cluster, group: str) -> dict[PartitionKey, Star
 
     async def describe() -> dict[PartitionKey, Start]:
         coordinator = await cluster.coordinator(group)
-        [answer] = (await coordinator.ask(m.DescribeShareGroupOffsetsRequest(groups=[asked]))).groups
-        raise_error(answer)
+        [response] = (await coordinator.ask(m.DescribeShareGroupOffsetsRequest(groups=[asked]))).groups
+        raise_error(response)
         found = {}
-        for topic in answer.topics:
+        for topic in response.topics:
             for part in topic.partitions:
                 if part.error_code:
                     raise error_about(f"{topic.topic_name}-{part.partition_index}", part.error_code)
@@ -68,12 +68,12 @@ async def set_start_offsets(cluster: Cluster, group: str, offsets: Mapping[Parti
     commits = Commits(group)
 
     async def alter() -> None:
-        answer = await (await cluster.coordinator(group)).ask(request)
-        raise_error(answer)
+        response = await (await cluster.coordinator(group)).ask(request)
+        raise_error(response)
         commits.check(
             {
                 (topic.topic_name, part.partition_index): part.error_code
-                for topic in answer.responses
+                for topic in response.responses
                 for part in topic.partitions
             }
         )
@@ -90,8 +90,8 @@ async def delete_start_offsets(
     )
 
     async def delete() -> dict[str, KafkaError | None]:
-        answer = await (await cluster.coordinator(group)).ask(request)
-        raise_error(answer)
-        return {topic.topic_name: error_of(topic) for topic in answer.responses}
+        response = await (await cluster.coordinator(group)).ask(request)
+        raise_error(response)
+        return {topic.topic_name: error_of(topic) for topic in response.responses}
 
     return await cluster.retry(delete)

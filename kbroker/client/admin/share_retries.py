@@ -29,14 +29,14 @@ async def retries_of(cluster: Cluster, group: str) -> Retries:
         connection = await cluster.broker(node)
         if not connection.offers(DescribeRetriesRequest):
             return DescribeRetriesResponse()
-        answer: DescribeRetriesResponse = await connection.ask(DescribeRetriesRequest(group_id=group))
-        raise_error(answer)
-        return answer
+        response: DescribeRetriesResponse = await connection.ask(DescribeRetriesRequest(group_id=group))
+        raise_error(response)
+        return response
 
     brokers = [each.node_id for each in (await cluster.metadata([])).brokers]
-    answers = (await cluster.ask_each(brokers, ask)).values()
-    waiting = {(each.topic, each.partition): each for answer in answers for each in answer.waiting}
-    expired = summed(each for answer in answers for each in answer.expired_locks)
+    responses = (await cluster.ask_each(brokers, ask)).values()
+    waiting = {(each.topic, each.partition): each for response in responses for each in response.waiting}
+    expired = summed(each for response in responses for each in response.expired_locks)
     return Retries([waiting[tp] for tp in sorted(waiting)], expired)
 
 

@@ -121,9 +121,9 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
     await cluster.metadata([])
     # Run both concurrently, so that the waits for an unresponsive broker and a missing controller overlap.
     quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
-    answer = await cluster.metadata(None)
+    response = await cluster.metadata(None)
     members = {
-        each.node_id: Member(Address(each.host, each.port), each.rack, False) for each in answer.brokers
+        each.node_id: Member(Address(each.host, each.port), each.rack, False) for each in response.brokers
     }
     refusals = await cluster.ask_each(members, lambda node: _refusals(cluster, node))
     backups = await cluster.ask_each(refusals if with_plan else (), lambda node: _backup(cluster, node))
@@ -136,16 +136,16 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
     # DescribeLogDirs lists the topics that ACLs hide from Metadata, but also topics that were just created or deleted.
     # `undescribable` below distinguishes the two cases.
     unlisted = {topic for disk in disks.values() for topic, _ in disk.sizes}
-    unlisted -= {each.name for each in answer.topics}
+    unlisted -= {each.name for each in response.topics}
     unseen = frozenset(() if quorum.is_denied else registered.keys() - disks.keys())
     return Survey(
         members=dict(sorted(registered.items())),
-        topics=sorted(answer.topics, key=lambda topic: topic.name or ""),
+        topics=sorted(response.topics, key=lambda topic: topic.name or ""),
         quorum=quorum,
         controller=cluster.controller_id if quorum.leader is None and quorum.has_majority else quorum.leader,
         silent=frozenset(cluster.silent.keys() & members),
         stopping=frozenset(node for node, each in refusals.items() if each.is_stopping),
-        min_in_sync=await _min_in_sync(cluster, answer.topics),
+        min_in_sync=await _min_in_sync(cluster, response.topics),
         refusals={(each.topic, each.partition): each for some in refusals.values() for each in some.refusals},
         demotions={each.broker_id: each.reason for some in refusals.values() for each in some.demotions},
         above_share={node: each.above_share for node, each in refusals.items() if each.above_share},
@@ -169,8 +169,8 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
 
 async def rooms(cluster: Cluster) -> dict[int, int]:
     """Return the bytes of new replicas that each broker has room for. Only kbroker 0.15 or later reports this."""
-    answers = await cluster.ask_each(list(cluster.brokers), lambda node: _refusals(cluster, node))
-    return {node: each.room_bytes for node, each in answers.items() if each.room_bytes >= 0}
+    responses = await cluster.ask_each(list(cluster.brokers), lambda node: _refusals(cluster, node))
+    return {node: each.room_bytes for node, each in responses.items() if each.room_bytes >= 0}
 
 
 async def _quorum(cluster: Cluster) -> Quorum:
@@ -184,10 +184,10 @@ async def _quorum(cluster: Cluster) -> Quorum:
         connection = await cluster.any()
         if not connection.offers(DescribeQuorumRequest):
             return Quorum()
-        answer = await connection.ask(DescribeQuorumRequest(topics=[log]))
-        if answer.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+        response = await connection.ask(DescribeQuorumRequest(topics=[log]))
+        if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
             return Quorum(is_denied=True)
-        part = next((part for topic in answer.topics for part in topic.partitions), None)
+        part = next((part for topic in response.topics for part in topic.partitions), None)
         if part is None or part.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER):
             return Quorum()
         if not part.error_code:
@@ -195,7 +195,7 @@ async def _quorum(cluster: Cluster) -> Quorum:
             return Quorum(
                 True, part.leader_id, voters, are_brokers=connection.offers(DescribeRefusalsRequest)
             )
-    return Quorum(False, None, frozenset(each.node_id for each in answer.nodes) or None)
+    return Quorum(False, None, frozenset(each.node_id for each in response.nodes) or None)
 
 
 async def fenced_brokers(cluster: Cluster) -> dict[int, Member]:
@@ -203,10 +203,10 @@ async def fenced_brokers(cluster: Cluster) -> dict[int, Member]:
     connection = await cluster.any()
     if connection.versions.get(DescribeClusterRequest.API_KEY, (0, 0))[1] < WITH_FENCED_BROKERS:
         return {}
-    answer = await connection.ask(DescribeClusterRequest(include_fenced_brokers=True))
+    response = await connection.ask(DescribeClusterRequest(include_fenced_brokers=True))
     return {
         each.broker_id: Member(Address(each.host, each.port), each.rack, True)
-        for each in answer.brokers
+        for each in response.brokers
         if each.is_fenced
     }
 
@@ -215,24 +215,24 @@ async def _refusals(cluster: Cluster, node: int) -> DescribeRefusalsResponse:
     connection = await cluster.broker(node)
     if not connection.offers(DescribeRefusalsRequest):
         return DescribeRefusalsResponse()
-    answer: DescribeRefusalsResponse = await connection.ask(DescribeRefusalsRequest())
-    return answer
+    response: DescribeRefusalsResponse = await connection.ask(DescribeRefusalsRequest())
+    return response
 
 
 async def _backup(cluster: Cluster, node: int) -> DescribeBackupResponse:
     connection = await cluster.broker(node)
     if not connection.offers(DescribeBackupRequest):
         return DescribeBackupResponse()
-    answer: DescribeBackupResponse = await connection.ask(DescribeBackupRequest())
-    return answer
+    response: DescribeBackupResponse = await connection.ask(DescribeBackupRequest())
+    return response
 
 
 async def _history(cluster: Cluster, node: int) -> DescribeHistoryResponse:
     connection = await cluster.broker(node)
     if not connection.offers(DescribeHistoryRequest):
         return DescribeHistoryResponse()
-    answer: DescribeHistoryResponse = await connection.ask(DescribeHistoryRequest())
-    return answer
+    response: DescribeHistoryResponse = await connection.ask(DescribeHistoryRequest())
+    return response
 
 
 async def lost_partitions(cluster: Cluster) -> list[TopicLoss]:
@@ -256,15 +256,15 @@ async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]
         )
         for name in names
     ]
-    answer = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
+    response = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
     denied = {
         result.resource_name: MinInSync(is_denied=True)
-        for result in answer.results
+        for result in response.results
         if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
     }
     return denied | {
         result.resource_name: MinInSync(int(config.value or 1), config.config_source != DEFAULT_CONFIG)
-        for result in answer.results
+        for result in response.results
         for config in result.configs
     }
 
@@ -274,10 +274,14 @@ async def _moves(cluster: Cluster) -> dict[PartitionKey, OngoingPartitionReassig
     if not connection.offers(ListPartitionReassignmentsRequest):
         return {}
     try:
-        answer = await connection.ask(ListPartitionReassignmentsRequest(), within=cluster.short_wait_seconds)
+        response = await connection.ask(
+            ListPartitionReassignmentsRequest(), within=cluster.short_wait_seconds
+        )
     except Silent:  # the quorum has probably just lost its majority
         return None
-    return {(topic.name, each.partition_index): each for topic in answer.topics for each in topic.partitions}
+    return {
+        (topic.name, each.partition_index): each for topic in response.topics for each in topic.partitions
+    }
 
 
 async def _plan(cluster: Cluster, controller: int | None) -> DescribeMovesResponse | None:
@@ -285,8 +289,8 @@ async def _plan(cluster: Cluster, controller: int | None) -> DescribeMovesRespon
         connection = await cluster.broker(node)
         if not connection.offers(DescribeMovesRequest):
             return None
-        answer: DescribeMovesResponse = await connection.ask(DescribeMovesRequest())
-        return None if answer.error_code else answer
+        response: DescribeMovesResponse = await connection.ask(DescribeMovesRequest())
+        return None if response.error_code else response
 
-    answers = await cluster.ask_each([node for node in cluster.brokers if node == controller], ask)
-    return next(iter(answers.values()), None)
+    responses = await cluster.ask_each([node for node in cluster.brokers if node == controller], ask)
+    return next(iter(responses.values()), None)

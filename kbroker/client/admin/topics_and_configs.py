@@ -117,8 +117,8 @@ def is_denied(topic: MetadataResponseTopic, operation: int) -> bool:
 async def delete_topics(cluster: Cluster, names: list[str]) -> list[DeletableTopicResult]:
     """Delete topics, and return the result for each topic."""
     controller = await cluster.controller()
-    answer = await controller.ask(DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS), newest=5)
-    return list(answer.responses)
+    response = await controller.ask(DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS), newest=5)
+    return list(response.responses)
 
 
 async def delete_described_topics(
@@ -162,8 +162,8 @@ async def add_partitions(cluster: Cluster, name: str, count: int) -> None:
     """Grow a topic to `count` partitions."""
     asked = CreatePartitionsTopic(name=name, count=count, assignments=None)
     controller = await cluster.controller()
-    answer = await controller.ask(CreatePartitionsRequest(topics=[asked], timeout_ms=TIMEOUT_MS))
-    raise_error(answer.results[0])
+    response = await controller.ask(CreatePartitionsRequest(topics=[asked], timeout_ms=TIMEOUT_MS))
+    raise_error(response.results[0])
 
 
 async def describe_configs(
@@ -221,9 +221,9 @@ async def configured_groups(cluster: Cluster) -> list[str]:
 
 async def config_resources(cluster: Cluster, kind: int) -> list[str]:
     """Return the names of all config resources of one type, including resources that the user may not describe."""
-    answer = await (await cluster.any()).ask(ListConfigResourcesRequest(resource_types=[kind]), oldest=1)
-    raise_error(answer)
-    return [each.resource_name for each in answer.config_resources]
+    response = await (await cluster.any()).ask(ListConfigResourcesRequest(resource_types=[kind]), oldest=1)
+    raise_error(response)
+    return [each.resource_name for each in response.config_resources]
 
 
 async def alter_configs(
@@ -238,17 +238,17 @@ async def alter_configs(
     """Set the configs in `setting`, and reset the configs in `deleting` to their defaults."""
     resource = altered(kind, name, [*setting.items(), *((key, None) for key in deleting)])
     connection = await cluster.broker(int(name)) if kind == BROKER and name else await cluster.controller()
-    answer = await connection.ask(
+    response = await connection.ask(
         IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
     )
-    raise_error(answer.responses[0])
+    raise_error(response.responses[0])
 
 
 async def alter_topics(cluster: Cluster, changes: Mapping[str, Mapping[str, str | None]]) -> None:
     """Change configs of several topics in one request, and raise the first error. The value None deletes a config."""
     resources = [altered(TOPIC, name, values.items()) for name, values in changes.items()]
-    answer = await (await cluster.controller()).ask(IncrementalAlterConfigsRequest(resources=resources))
-    for result in answer.responses:
+    response = await (await cluster.controller()).ask(IncrementalAlterConfigsRequest(resources=resources))
+    for result in response.responses:
         raise_error(result)
 
 
@@ -274,13 +274,13 @@ async def offsets_at(
 
     async def ask_all() -> dict[PartitionKey, OffsetAtTime]:
         by_leader = await cluster.by_leader(wanted)
-        answers = await asyncio.gather(
+        responses = await asyncio.gather(
             *(
                 _offsets_within_quota(cluster, node, {tp: wanted[tp] for tp in tps}, isolation)
                 for node, tps in by_leader.items()
             )
         )
-        return {tp: _found(tp, part) for answer in answers for tp, part in answer.items()}
+        return {tp: _found(tp, part) for response in responses for tp, part in response.items()}
 
     return await cluster.retry(ask_all)
 
@@ -299,14 +299,14 @@ async def known_offsets(
     wanted = list(tps)
     # Try the cached leaders first. They are usually still correct, and Metadata for thousands of topics costs more than
     # ListOffsets.
-    answers = await _ask_leaders(cluster, wanted, when, isolation)
-    found = {tp: part.offset for tp, part in answers.items() if not part.error_code}
+    responses = await _ask_leaders(cluster, wanted, when, isolation)
+    found = {tp: part.offset for tp, part in responses.items() if not part.error_code}
     missing, deadline = set(wanted) - found.keys(), time.monotonic() + cluster.short_wait_seconds
     while missing:
         await cluster.metadata(sorted({topic for topic, _ in missing}))
-        answers = await _ask_leaders(cluster, missing, when, isolation)
-        missing = {tp for tp, part in answers.items() if code_of(part.error_code).retriable}
-        found |= {tp: _found(tp, part).offset for tp, part in answers.items() if tp not in missing}
+        responses = await _ask_leaders(cluster, missing, when, isolation)
+        missing = {tp for tp, part in responses.items() if code_of(part.error_code).retriable}
+        found |= {tp: _found(tp, part).offset for tp, part in responses.items() if tp not in missing}
         if not missing or time.monotonic() >= deadline:
             break
         await asyncio.sleep(ASK_AGAIN_SECONDS)
@@ -321,10 +321,10 @@ async def _ask_leaders(
     for tp in tps:
         if (node := cluster.known_leader(tp)) is not None:
             by_leader[node][tp] = when
-    answers = await cluster.ask_each(
+    responses = await cluster.ask_each(
         by_leader, lambda node: _list_offsets(cluster, node, by_leader[node], isolation)
     )
-    return {tp: part for answer in answers.values() for tp, part in _parts_of(answer).items()}
+    return {tp: part for response in responses.values() for tp, part in _parts_of(response).items()}
 
 
 async def _offsets_within_quota(
@@ -338,10 +338,10 @@ async def _offsets_within_quota(
     parts: dict[PartitionKey, ListOffsetsPartitionResponse] = {}
     has_warned = False
     while True:
-        answer = await _list_offsets(cluster, node, wanted, isolation)
-        parts |= _parts_of(answer)
+        response = await _list_offsets(cluster, node, wanted, isolation)
+        parts |= _parts_of(response)
         late = {tp for tp, part in parts.items() if part.error_code == ErrorCode.REQUEST_TIMED_OUT}
-        if not late or not answer.throttle_time_ms:
+        if not late or not response.throttle_time_ms:
             return parts
         if not has_warned:
             from kbroker.observe.logs import get_logger
@@ -349,7 +349,7 @@ async def _offsets_within_quota(
             get_logger("client").warning("search by time waits for your consumer_byte_rate", broker=node)
             has_warned = True
         wanted = {tp: when for tp, when in wanted.items() if tp in late}
-        await asyncio.sleep(answer.throttle_time_ms / 1000)
+        await asyncio.sleep(response.throttle_time_ms / 1000)
 
 
 async def _list_offsets(
@@ -363,12 +363,14 @@ async def _list_offsets(
         isolation_level=isolation,
         topics=[ListOffsetsTopic(name=name, partitions=parts) for name, parts in topics.items()],
     )
-    answer: ListOffsetsResponse = await (await cluster.broker(node)).ask(request, newest=7)
-    return answer
+    response: ListOffsetsResponse = await (await cluster.broker(node)).ask(request, newest=7)
+    return response
 
 
-def _parts_of(answer: ListOffsetsResponse) -> dict[PartitionKey, ListOffsetsPartitionResponse]:
-    return {(topic.name, part.partition_index): part for topic in answer.topics for part in topic.partitions}
+def _parts_of(response: ListOffsetsResponse) -> dict[PartitionKey, ListOffsetsPartitionResponse]:
+    return {
+        (topic.name, part.partition_index): part for topic in response.topics for part in topic.partitions
+    }
 
 
 def _found(tp: PartitionKey, part: ListOffsetsPartitionResponse) -> OffsetAtTime:

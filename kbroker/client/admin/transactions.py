@@ -59,16 +59,16 @@ async def list_transactions(
     oldest = 2 if pattern is not None else 1 if older_than_ms is not None else 0
 
     async def ids_of(node: int) -> list[Listed]:
-        answer = await (await cluster.broker(node)).ask(request, oldest=oldest)
-        if answer.error_code == ErrorCode.INVALID_REGULAR_EXPRESSION:
+        response = await (await cluster.broker(node)).ask(request, oldest=oldest)
+        if response.error_code == ErrorCode.INVALID_REGULAR_EXPRESSION:
             raise ClientError(
                 f"broker {node} rejected the pattern {pattern!r} as invalid or too complex. Use RE2 syntax, in "
                 "which .* matches any text, or see the broker's log"
             )
-        raise_error(answer)
+        raise_error(response)
         return [
             Listed(each.transactional_id, each.transaction_state, each.producer_id, node)
-            for each in answer.transaction_states
+            for each in response.transaction_states
         ]
 
     async def ask_all() -> list[Listed]:
@@ -110,8 +110,8 @@ async def fence(cluster: Cluster, transaction: Transaction) -> None:
 
     async def initialise() -> None:
         coordinator = await cluster.broker(await cluster.transaction_coordinator_id(name))
-        answer = await coordinator.ask(request, newest=ONE_PHASE)
-        if answer.error_code:
-            raise error_about(f"the producer of {name!r} cannot be fenced", answer.error_code)
+        response = await coordinator.ask(request, newest=ONE_PHASE)
+        if response.error_code:
+            raise error_about(f"the producer of {name!r} cannot be fenced", response.error_code)
 
     await cluster.retry(initialise)

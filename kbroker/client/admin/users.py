@@ -43,10 +43,10 @@ async def describe_users(cluster: Cluster, name: str | None = None) -> dict[str,
     # Request all users with an empty list instead of null, because Apache Kafka fails to respond to a null list when it
     # denies the request.
     request = DescribeUserScramCredentialsRequest(users=[] if name is None else [UserName(name=name)])
-    answer = await (await cluster.controller()).ask(request)
-    raise_error(answer)
+    response = await (await cluster.controller()).ask(request)
+    raise_error(response)
     users = {}
-    for result in sorted(answer.results, key=lambda result: result.user):
+    for result in sorted(response.results, key=lambda result: result.user):
         if result.error_code != ErrorCode.RESOURCE_NOT_FOUND:
             raise_error(result)
             known = (info for info in result.credential_infos if info.mechanism in BY_CODE)

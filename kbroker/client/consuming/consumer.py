@@ -26,10 +26,10 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol.records import RecordBatch
 
-ANSWER_BYTES = 16 << 20
+RESPONSE_BYTES = 16 << 20
 PARTITION_BYTES = 4 << 20
 # Fetching from a leader pauses while this many of its responses are unprocessed.
-ANSWERS_MAX = 2
+RESPONSES_MAX = 2
 # A stall is reported if records have not arrived after this time. That is long enough for a damaged replica to hand
 # over its leadership.
 STALL_SECONDS = 10.0
@@ -60,7 +60,7 @@ class Gap(NamedTuple):
     found: int
 
 
-class _Answer:
+class _UnprocessedResponse:
     """Counts a Fetch response's unprocessed chunks. After the last chunk, `room` is released to allow another Fetch."""
 
     __slots__ = ("chunks", "room")
@@ -97,23 +97,25 @@ class Consumer:
         # The time since which each partition has returned no records although it has some. It is set to infinity once
         # the stall has been reported.
         self._empty_since: dict[PartitionKey, float] = {}
-        self._ready: asyncio.Queue[tuple[Chunk | Gap | Exception, _Answer | None]] = asyncio.Queue()
+        self._ready: asyncio.Queue[tuple[Chunk | Gap | Exception, _UnprocessedResponse | None]] = (
+            asyncio.Queue()
+        )
 
     async def read(self) -> AsyncGenerator[Chunk | Gap, None]:
         """Yield batches and gaps, each of one partition, until an error is raised or the generator is closed."""
         running = asyncio.create_task(self._fetch_all(), name="fetching")
         try:
             while True:
-                item, answer = await self._ready.get()
+                item, unprocessed = await self._ready.get()
                 if isinstance(item, Exception):
                     raise item
                 if isinstance(item, Chunk):
                     self.positions[item.tp] = item.batches[-1].next_offset
                 yield item
-                if answer is not None:
-                    answer.chunks -= 1
-                    if not answer.chunks:
-                        answer.room.release()
+                if unprocessed is not None:
+                    unprocessed.chunks -= 1
+                    if not unprocessed.chunks:
+                        unprocessed.room.release()
         finally:
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
@@ -151,7 +153,7 @@ class Consumer:
         return found
 
     async def _fetch_from(self, node: int, tps: list[PartitionKey]) -> None:
-        room = asyncio.Semaphore(ANSWERS_MAX)
+        room = asyncio.Semaphore(RESPONSES_MAX)
         connection = await self._cluster.broker(node, patient=True)
         turn = 0
         while True:
@@ -163,13 +165,13 @@ class Consumer:
             positions = {tp: FetchPosition(self._asked[tp]) for tp in tps[at:] + tps[:at]}
             request = fetch_request(
                 positions,
-                ANSWER_BYTES,
+                RESPONSE_BYTES,
                 partition_bytes=PARTITION_BYTES,
                 wait_ms=WAIT_MS,
                 isolation=self._isolation,
             )
             parts = (await fetch(connection, request)).values()
-            taken = _Answer(room)
+            taken = _UnprocessedResponse(room)
             # A partition without records counts as stalled only if the entire response is empty, because other
             # partitions may have filled the response.
             is_empty = not any(part.records for part in parts)
@@ -239,7 +241,7 @@ class Consumer:
         self._asked[tp] = self.positions[tp] = first
         self._ready.put_nowait((Gap(tp, wanted, first), None))
 
-    def _queue_batches(self, part: FetchResult, answer: _Answer) -> None:
+    def _queue_batches(self, part: FetchResult, unprocessed: _UnprocessedResponse) -> None:
         """Queue the fetched batches of one partition for `read`, or raise the partition's error."""
         tp, start = part.tp, self._asked[part.tp]
         batches, aborted = part.split()
@@ -247,8 +249,8 @@ class Consumer:
         if not batches:
             return
         self._asked[tp] = batches[-1].next_offset
-        answer.chunks += 1
-        self._ready.put_nowait((Chunk(tp, start, batches, part.high_watermark, aborted), answer))
+        unprocessed.chunks += 1
+        self._ready.put_nowait((Chunk(tp, start, batches, part.high_watermark, aborted), unprocessed))
 
 
 def unreadable_text(tp: PartitionKey, offset: int) -> str:

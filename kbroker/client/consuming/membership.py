@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 
 from kbroker.client.admin import groups
 from kbroker.client.cluster import Cluster
-from kbroker.client.connection import ANSWER_SECONDS_MAX
+from kbroker.client.connection import RESPONSE_SECONDS_MAX
 from kbroker.client.errors import Cause, ClientError, raise_error
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.model import PartitionKey
@@ -82,15 +82,16 @@ class Member:
         )
         connection = await self._cluster.coordinator(self.group, patient=True)
         # The JoinGroup response is delayed until all members have joined.
-        within = REBALANCE_TIMEOUT_MS / 1000 + ANSWER_SECONDS_MAX
-        answer = await connection.ask(request, within=within)
-        if answer.error_code == ErrorCode.MEMBER_ID_REQUIRED:  # rejoin with the assigned member id (KIP-394)
-            self.member_id = request.member_id = answer.member_id
-            answer = await connection.ask(request, within=within)
-        self._check(answer.error_code)
-        raise_error(answer)
-        self.member_id, self.generation = answer.member_id, answer.generation_id
-        assignments = await self._assign(answer) if answer.leader == answer.member_id else {}
+        within = REBALANCE_TIMEOUT_MS / 1000 + RESPONSE_SECONDS_MAX
+        response = await connection.ask(request, within=within)
+        if response.error_code == ErrorCode.MEMBER_ID_REQUIRED:
+            # Rejoin with the assigned member id (KIP-394).
+            self.member_id = request.member_id = response.member_id
+            response = await connection.ask(request, within=within)
+        self._check(response.error_code)
+        raise_error(response)
+        self.member_id, self.generation = response.member_id, response.generation_id
+        assignments = await self._assign(response) if response.leader == response.member_id else {}
         sync = SyncGroupRequest(
             group_id=self.group,
             generation_id=self.generation,
@@ -102,10 +103,10 @@ class Member:
                 for member, tps in assignments.items()
             ],
         )
-        answer = await connection.ask(sync, within=within)
-        self._check(answer.error_code)
-        raise_error(answer)
-        return parse_assignment(answer.assignment)
+        response = await connection.ask(sync, within=within)
+        self._check(response.error_code)
+        raise_error(response)
+        return parse_assignment(response.assignment)
 
     def _check(self, code: int) -> None:
         if code == ErrorCode.UNKNOWN_MEMBER_ID:
@@ -121,8 +122,10 @@ class Member:
             return {}
         wanted = {member.member_id: parse_subscription(member.metadata) for member in joined.members}
         topics = sorted({topic for topics in wanted.values() for topic in topics})
-        answer = await self._cluster.metadata(topics)
-        counts = {topic.name or "": len(topic.partitions) for topic in answer.topics if not topic.error_code}
+        response = await self._cluster.metadata(topics)
+        counts = {
+            topic.name or "": len(topic.partitions) for topic in response.topics if not topic.error_code
+        }
         return by_range(wanted, counts)
 
     async def send_heartbeats(self) -> None:

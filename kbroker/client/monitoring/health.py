@@ -264,8 +264,8 @@ class Health:
     def other_histories(self) -> list[Outsider]:
         """The brokers with a diverged metadata log that this cluster's brokers have recently encountered."""
         met_by = defaultdict(list)
-        for id, answer in sorted(self._survey.histories.items()):
-            for each in answer.other_histories:
+        for id, response in sorted(self._survey.histories.items()):
+            for each in response.other_histories:
                 met_by[each.broker_id, each.cluster_id, each.is_replaced].append(id)
         return [Outsider(*key, ids, _REPLACED if key[2] else _RIVAL) for key, ids in sorted(met_by.items())]
 

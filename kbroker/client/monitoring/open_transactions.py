@@ -76,9 +76,9 @@ async def producers_of(
 
     async def ask(node: int, topics: Mapping[str, list[int]]) -> dict[PartitionKey, list[ProducerState]]:
         asked = [TopicRequest(name=name, partition_indexes=indexes) for name, indexes in topics.items()]
-        answer = await (await cluster.broker(node)).ask(DescribeProducersRequest(topics=asked))
+        response = await (await cluster.broker(node)).ask(DescribeProducersRequest(topics=asked))
         found = {}
-        for topic in answer.topics:
+        for topic in response.topics:
             for part in topic.partitions:
                 subject = f"producers of {topic.name}-{part.partition_index}"
                 if broker is not None and part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
@@ -93,8 +93,8 @@ async def producers_of(
         for node, some in (await cluster.by_leader(tps) if broker is None else {broker: tps}).items():
             for topic, partition in some:
                 by_broker[node][topic].append(partition)
-        answers = await all_of(ask(node, topics) for node, topics in by_broker.items())
-        return {tp: producers for answer in answers for tp, producers in answer.items()}
+        responses = await all_of(ask(node, topics) for node, topics in by_broker.items())
+        return {tp: producers for response in responses for tp, producers in response.items()}
 
     return await cluster.retry(ask_all)
 
@@ -158,8 +158,8 @@ async def write_abort_marker(
     )
 
     async def write() -> None:
-        answer = await (await cluster.leader(*tp)).ask(WriteTxnMarkersRequest(markers=[marker]))
-        if code := answer.markers[0].topics[0].partitions[0].error_code:
+        response = await (await cluster.leader(*tp)).ask(WriteTxnMarkersRequest(markers=[marker]))
+        if code := response.markers[0].topics[0].partitions[0].error_code:
             raise error_about(f"{tp[0]}-{tp[1]} rejected the abort marker", code)
 
     await cluster.retry(write)
@@ -206,6 +206,6 @@ async def _open_in(
 async def _lists_are_complete(cluster: Cluster) -> bool:
     """Return whether every transactional id has a coordinator now, and the user may describe all ids."""
     [topic] = (await cluster.metadata([STATE_TOPIC])).topics
-    answer = await (await cluster.any()).ask(DescribeTransactionsRequest(transactional_ids=[ANY_ID]))
-    hidden = answer.transaction_states[0].error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    response = await (await cluster.any()).ask(DescribeTransactionsRequest(transactional_ids=[ANY_ID]))
+    hidden = response.transaction_states[0].error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     return not hidden and all(part.leader_id in cluster.brokers for part in topic.partitions)

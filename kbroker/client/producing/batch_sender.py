@@ -201,14 +201,14 @@ class BatchSender:
                 self._end(delivery, batch, None)
             return
         try:
-            answer = await leader.ask(request, newest=TOPIC_NAMES)
+            response = await leader.ask(request, newest=TOPIC_NAMES)
         except Disconnected as error:
             if not isinstance(error, Silent):
                 self._note_lost_connection(delivery, batches)
             raise
-        if answer.throttle_time_ms > 0:
-            self._throttled_until[leader.address] = _now() + answer.throttle_time_ms / 1000
-        responses = {part.index: part for topic in answer.responses for part in topic.partition_responses}
+        if response.throttle_time_ms > 0:
+            self._throttled_until[leader.address] = _now() + response.throttle_time_ms / 1000
+        responses = {part.index: part for topic in response.responses for part in topic.partition_responses}
         errors = [
             self._conclude(delivery, batch, responses.get(batch.partition), may_be_stored=before)
             for batch, before in zip(batches, before_attempt, strict=True)

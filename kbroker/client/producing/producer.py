@@ -64,7 +64,7 @@ IN_FLIGHT_BYTES_MAX = 1 << 20
 # still read while a full batch is in flight.
 READ_AHEAD_BYTES_MIN, READ_AHEAD_BYTES_MAX = 64 << 10, 1 << 20
 # If a batch takes longer than this to be acknowledged, the link is slow or a quota applies, so less input is read ahead.
-# The value is a tenth of the time for which the client waits for a response (`connection.ANSWER_SECONDS_MAX`).
+# The value is a tenth of the time for which the client waits for a response (`connection.RESPONSE_SECONDS_MAX`).
 SLOW_BATCH_SECONDS = 4.0
 # A batch costs the client and the broker as much as dozens of records. So input that is already waiting is taken in larger
 # chunks, until each partition gets this many records or bytes of a chunk.
@@ -384,10 +384,10 @@ class Producer:
         request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=TIMEOUT_MS)
 
         async def ask() -> tuple[int, int]:
-            answer = await (await self._cluster.any()).ask(request, newest=5)
-            if answer.error_code:
-                raise KafkaError(code_of(answer.error_code), "no producer id")
-            return answer.producer_id, answer.producer_epoch
+            response = await (await self._cluster.any()).ask(request, newest=5)
+            if response.error_code:
+                raise KafkaError(code_of(response.error_code), "no producer id")
+            return response.producer_id, response.producer_epoch
 
         try:
             return await self._cluster.retry(ask)

@@ -40,9 +40,9 @@ class TopicWriter(NamedTuple):
             topic=self.name, topic_id=self.id.bytes, partition=partition, source=self.mark, **fields
         )
         leader = await cluster.broker(await cluster.leader_id(self.name, partition), patient=True)
-        answer: RestoreRecordsResponse = await leader.ask(request)
-        raise_error(answer)
-        return answer
+        response: RestoreRecordsResponse = await leader.ask(request)
+        raise_error(response)
+        return response
 
     @asynccontextmanager
     async def held(self, cluster: Cluster, mark: str) -> AsyncIterator[list[int]]:
@@ -57,8 +57,8 @@ class TopicWriter(NamedTuple):
         )
         held = self._replace(mark=mark)
         try:
-            answers = await all_of(held.send(cluster, at) for at in range(self.partitions))
-            yield [each.end_offset for each in answers]
+            responses = await all_of(held.send(cluster, at) for at in range(self.partitions))
+            yield [each.end_offset for each in responses]
         except BaseException:
             await self.open_to_clients(cluster)
             raise

@@ -67,8 +67,8 @@ class TransactionalProducer:
             producer_id=self.id,
             producer_epoch=self.epoch,
         )
-        answer = await self._retry(lambda: self._ask_coordinator(request, ONE_PHASE))
-        self.id, self.epoch = answer.producer_id, answer.producer_epoch
+        response = await self._retry(lambda: self._ask_coordinator(request, ONE_PHASE))
+        self.id, self.epoch = response.producer_id, response.producer_epoch
 
     @asynccontextmanager
     async def transaction(self, tps: Iterable[PartitionKey]) -> AsyncIterator[None]:
@@ -120,8 +120,8 @@ class TransactionalProducer:
             timeout_ms=TIMEOUT_MS,
             topic_data=[TopicProduceData(name=topic, partition_data=[data])],
         )
-        answer = await (await self._cluster.leader(*tp)).ask(request, newest=PRODUCE_VERSION)
-        part = answer.responses[0].partition_responses[0]
+        response = await (await self._cluster.leader(*tp)).ask(request, newest=PRODUCE_VERSION)
+        part = response.responses[0].partition_responses[0]
         if part.error_code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
             return
         if part.error_message:
@@ -142,8 +142,8 @@ class TransactionalProducer:
         )
 
         async def add() -> None:
-            answer = await self._ask_coordinator(request, ADD_PARTITIONS_VERSION)
-            for topic in answer.results_by_topic_v3_and_below:
+            response = await self._ask_coordinator(request, ADD_PARTITIONS_VERSION)
+            for topic in response.results_by_topic_v3_and_below:
                 for part in topic.results_by_partition:
                     if part.partition_error_code not in (ErrorCode.NONE, ErrorCode.OPERATION_NOT_ATTEMPTED):
                         error = error_about(f"{topic.name} cannot be written", part.partition_error_code)
@@ -153,10 +153,10 @@ class TransactionalProducer:
 
     async def _ask_coordinator(self, request: Message, newest: int) -> Any:
         coordinator = await self._cluster.broker(await self._cluster.transaction_coordinator_id(self._name))
-        answer = await coordinator.ask(request, newest=newest)
-        if answer.error_code:
-            raise error_about(f"transactional id {self._name!r}", answer.error_code)
-        return answer
+        response = await coordinator.ask(request, newest=newest)
+        if response.error_code:
+            raise error_about(f"transactional id {self._name!r}", response.error_code)
+        return response
 
     async def _retry(self, act: Callable[[], Awaitable[T]]) -> T:
         try:

@@ -90,16 +90,20 @@ async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
         connection = await cluster.broker(node)
         if not connection.offers(DescribeDeadLettersRequest):
             return DescribeDeadLettersResponse()
-        answer: DescribeDeadLettersResponse = await connection.ask(DescribeDeadLettersRequest(group_id=group))
-        raise_error(answer)
-        return answer
+        response: DescribeDeadLettersResponse = await connection.ask(
+            DescribeDeadLettersRequest(group_id=group)
+        )
+        raise_error(response)
+        return response
 
     brokers = [each.node_id for each in (await cluster.metadata([])).brokers]
-    answers = [each for each in (await cluster.ask_each(brokers, ask)).values() if each.topic or each.waiting]
-    if not answers:
+    responses = [
+        each for each in (await cluster.ask_each(brokers, ask)).values() if each.topic or each.waiting
+    ]
+    if not responses:
         return None
-    waiting = {(each.topic, each.partition): each for answer in answers for each in answer.waiting}
-    return DeadLetters(max(each.topic for each in answers), dict(sorted(waiting.items())))
+    waiting = {(each.topic, each.partition): each for response in responses for each in response.waiting}
+    return DeadLetters(max(each.topic for each in responses), dict(sorted(waiting.items())))
 
 
 async def newest_letters(

@@ -107,7 +107,7 @@ class Judge:
             jobs[key.original].append((key, sending.letter_timestamp))
         self._own_producers = {sending.producer_id for sending in sent.values()}
 
-    def is_answered(self, original: Original, letter: Stub) -> bool:
+    def is_resent(self, original: Original, letter: Stub) -> bool:
         """Return whether the failed record was already resent for this dead letter or a later one.
 
         The check does not need to fetch the original record.

@@ -237,7 +237,7 @@ class Run:
             tp = targets.partition_for(original)
             outcomes = set()
             for letter in sorted(letters, key=lambda each: -each.timestamp):
-                if judge.is_answered(original, letter):
+                if judge.is_resent(original, letter):
                     outcomes.add(Outcome.SENT_BEFORE)
                     continue
                 if tp is None:

@@ -13,7 +13,7 @@ from kbroker.errors import ProtocolError
 from kbroker.model import BrokerId
 
 # The longest wait for all disk usage responses. A broker that responds later gets no new replicas in that round.
-ANSWER_SECONDS_MAX = 5.0
+RESPONSE_SECONDS_MAX = 5.0
 
 Collected = Callable[[dict[int, Usage]], None]
 
@@ -45,7 +45,7 @@ class UsageExchange:
         self._measure = measure
         self._number = 0
         self._awaited: set[int] = set()
-        self._answers: dict[int, Usage] = {}
+        self._responses: dict[int, Usage] = {}
         self._waiting: list[Collected] = []
         self._complete = Event(queue)  # set when every broker has responded or disconnected
         peers.on_message(Channel.USAGE, self._received)
@@ -68,12 +68,12 @@ class UsageExchange:
             peers.node_id,
             *(id for id in others if peers.send(BrokerId(id), Channel.USAGE, question)),
         }
-        self._queue.add_last(self._answer(peers.node_id, self._number))
-        yield from self._complete.wait(ANSWER_SECONDS_MAX)
-        waiting, answers = self._waiting, self._answers
-        self._waiting, self._answers, self._awaited = [], {}, set()
+        self._queue.add_last(self._respond(peers.node_id, self._number))
+        yield from self._complete.wait(RESPONSE_SECONDS_MAX)
+        waiting, responses = self._waiting, self._responses
+        self._waiting, self._responses, self._awaited = [], {}, set()
         for done in waiting:
-            done(answers)
+            done(responses)
 
     def _received(self, sender: BrokerId, payload: bytes) -> None:
         try:
@@ -81,21 +81,21 @@ class UsageExchange:
         except msgspec.MsgspecError as error:
             raise ProtocolError(f"not a valid disk usage message: {error}") from None
         if isinstance(message, UsageQuestion):
-            self._queue.add_last(self._answer(sender, message.number))
+            self._queue.add_last(self._respond(sender, message.number))
         else:
             self._take(sender, message)
 
-    def _answer(self, to: BrokerId, number: int) -> Steps[None]:
-        answer = UsageAnswer(number, (yield from self._measure()))
+    def _respond(self, to: BrokerId, number: int) -> Steps[None]:
+        response = UsageAnswer(number, (yield from self._measure()))
         if to == self._peers.node_id:
-            self._take(to, answer)
+            self._take(to, response)
         else:
-            self._peers.send(to, Channel.USAGE, msgspec.msgpack.encode(answer))
+            self._peers.send(to, Channel.USAGE, msgspec.msgpack.encode(response))
 
-    def _take(self, sender: BrokerId, answer: UsageAnswer) -> None:
-        if answer.number == self._number and sender in self._awaited:
-            if answer.usage is not None:
-                self._answers[sender] = answer.usage
+    def _take(self, sender: BrokerId, response: UsageAnswer) -> None:
+        if response.number == self._number and sender in self._awaited:
+            if response.usage is not None:
+                self._responses[sender] = response.usage
             self._settled(sender)
 
     def _settled(self, broker: BrokerId) -> None:

@@ -198,7 +198,7 @@ class Core:
                 self._send(sender, m.PreVote(engine.term, granted=False))
             case m.Appended() | m.Rejected():
                 if current and engine.leads:
-                    self._answered(sender, message)
+                    self._on_response(sender, message)
             case m.Forward():
                 if current and engine.leads and self.takes_proposals:
                     engine.submit(message.data)
@@ -216,17 +216,17 @@ class Core:
         self._followers = None
         self._elections.term_raised()
 
-    def _answered(self, sender: int, answer: m.Appended | m.Rejected) -> None:
+    def _on_response(self, sender: int, response: m.Appended | m.Rejected) -> None:
         if self._followers is None:
             return
-        index = answer.index if isinstance(answer, m.Appended) else 0
+        index = response.index if isinstance(response, m.Appended) else 0
         if index > self._journal.last_index:
             raise ProtocolError(f"broker {sender} acknowledged entry {index}, which was never sent")
-        self._followers.answered(sender, answer, self._time.now())
+        self._followers.on_response(sender, response, self._time.now())
         # Do not count the response of a broker that may have lost its Raft state (`learning`) towards a majority. That
         # broker may have forgotten the terms that it knew, so it could help a deposed leader to commit.
-        if sender in self._voters and not answer.learning:
-            self.engine.count_answer(sender, index)
+        if sender in self._voters and not response.learning:
+            self.engine.count_response(sender, index)
 
     def _append(self, leader: int, message: m.Append) -> None:
         journal, previous = self._journal, message.previous_index

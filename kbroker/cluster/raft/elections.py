@@ -122,11 +122,11 @@ class Elections:
             return
         match message:
             case m.RequestPreVote():
-                self._answer_pre_vote(sender, message)
+                self._respond_to_pre_vote(sender, message)
             case m.PreVote(granted=True) if self._pre_votes:
                 self._count_pre_vote(sender)
             case m.RequestVote():
-                self._answer_vote(sender, message)
+                self._respond_to_vote(sender, message)
             # Filter the votes here, because PySyncObj would count duplicates and votes from non-voters.
             case m.Vote() if sender not in self._votes and sender in self._voters:
                 self._votes.add(sender)
@@ -136,7 +136,7 @@ class Elections:
         if engine.leads:
             self.leader_heard()
 
-    def _answer_pre_vote(self, sender: int, request: m.RequestPreVote) -> None:
+    def _respond_to_pre_vote(self, sender: int, request: m.RequestPreVote) -> None:
         engine = self._engine
         theirs, ours = (
             (request.last_term, request.last_index),
@@ -154,7 +154,7 @@ class Elections:
             self._deadline = max(self._deadline, self._time.now() + ROUND_SECONDS / 2)
         self._send(sender, m.PreVote(engine.term, granted))
 
-    def _answer_vote(self, sender: int, request: m.RequestVote) -> None:
+    def _respond_to_vote(self, sender: int, request: m.RequestVote) -> None:
         # Repeat a vote that was already granted, because PySyncObj would not respond a second time.
         if self._journal.ballot.voted_for == sender:
             self._send(sender, m.Vote(request.term))

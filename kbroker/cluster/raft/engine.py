@@ -177,7 +177,7 @@ class Engine:
         self._silence.voted(vote.silence_seconds)
         self._receive(voter, type="response_vote", term=vote.term)
 
-    def count_answer(self, voter: int, index: int) -> None:
+    def count_response(self, voter: int, index: int) -> None:
         """Record that `voter` is alive and has acknowledged the entries up to `index`."""
         self._receive(voter, type="next_node_idx", next_node_idx=index + 1, reset=False, success=True)
 

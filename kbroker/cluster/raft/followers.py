@@ -152,20 +152,20 @@ class Followers:
                 applied_index = min(applied_index, follower.applied_index)
         self.settled_index = max(self.settled_index, applied_index)
 
-    def answered(self, peer: int, answer: m.Appended | m.Rejected, now: float) -> None:
+    def on_response(self, peer: int, response: m.Appended | m.Rejected, now: float) -> None:
         """Update a follower's progress from its response to an Append of this term."""
         follower = self._followers.get(peer)
         if follower is None:
             return
-        if isinstance(answer, m.Appended):
-            follower.match_index = max(follower.match_index, answer.index)
-            follower.sent_index = max(follower.sent_index, answer.index)
-            follower.applied_index = max(follower.applied_index, answer.applied_index)
+        if isinstance(response, m.Appended):
+            follower.match_index = max(follower.match_index, response.index)
+            follower.sent_index = max(follower.sent_index, response.index)
+            follower.applied_index = max(follower.applied_index, response.applied_index)
             seen = self._seen.setdefault(peer, _Seen(0, now))
             seen.index, seen.heard_at = follower.match_index, now
             if follower.match_index == self._journal.last_index:
                 seen.caught_up_at = now
-            if answer.learning:
+            if response.learning:
                 follower.ready_at = -inf
             else:
                 if follower.match_index >= self._journal.commit_index:
@@ -173,9 +173,9 @@ class Followers:
                 # Use the time at which the Append was sent, because the response may have waited in the socket while
                 # this process was paused. Old versions omit `sent_at`, and a starting broker must be able to lead them
                 # until it has caught up and can tell the operator that a rolling upgrade is impossible.
-                self._confirmed_at[peer] = self._real_time() if answer.sent_at is None else answer.sent_at
-        elif answer.previous_index == follower.sent_index:
-            index = max(answer.try_index, follower.match_index, self._journal.base_index)
+                self._confirmed_at[peer] = self._real_time() if response.sent_at is None else response.sent_at
+        elif response.previous_index == follower.sent_index:
+            index = max(response.try_index, follower.match_index, self._journal.base_index)
             # Resend from the index that the follower suggests, provided that it is before the rejected index. Otherwise
             # the follower needs a snapshot, which it fetches by itself.
             if index < follower.sent_index:

@@ -39,7 +39,7 @@ def source(node_id: int, founders: Voters, statuses: RaftStatuses) -> Source | N
     for id, each in statuses.items():
         if each.leads and each.origin:
             return Source(id, learning=True)
-    if not _all_answered(node_id, founders, statuses) or any(each.elected for each in statuses.values()):
+    if not _all_responded(node_id, founders, statuses) or any(each.elected for each in statuses.values()):
         return None
     if len({cluster_id_key(named) for id in founders if (named := statuses[id].cluster_id)}) > 1:
         return None
@@ -78,12 +78,12 @@ def refusal(node_id: int, voters: Voters, statuses: RaftStatuses, folder: str) -
 
 def has_no_log(node_id: int, founders: Voters, statuses: RaftStatuses) -> bool:
     """Return whether this broker is a founder, all founders have responded, and no broker has a metadata log."""
-    return _all_answered(node_id, founders, statuses) and not any(
+    return _all_responded(node_id, founders, statuses) and not any(
         each.origin or each.ran_alone for each in statuses.values()
     )
 
 
-def _all_answered(node_id: int, founders: Voters, statuses: RaftStatuses) -> bool:
+def _all_responded(node_id: int, founders: Voters, statuses: RaftStatuses) -> bool:
     return node_id in founders and all(id in statuses for id in founders)
 
 
@@ -122,7 +122,7 @@ def _voters_of(status: RaftStatus) -> Voters:
 
 def obstacle(voters: Voters, statuses: RaftStatuses) -> str:
     """Return a message that explains why the cluster has no leader yet. Pass `present_voters()` as `voters`."""
-    answered = {id: statuses[id] for id in voters if id in statuses}
+    responded = {id: statuses[id] for id in voters if id in statuses}
     holders = [id for id, each in statuses.items() if each.origin]
     if not voters:
         return (
@@ -139,7 +139,7 @@ def obstacle(voters: Voters, statuses: RaftStatuses) -> str:
             f"all {len(voters)} voters must be running to form a new cluster, or the leader must be "
             "reachable to join an existing one"
         )
-    lost = [id for id, each in answered.items() if each.learning or not each.origin]
+    lost = [id for id, each in responded.items() if each.learning or not each.origin]
     if not voters.is_majority(voters.without(*lost)):
         return (
             f"{brokers(lost)} lost the cluster's log, and the remaining voters are not a majority. "

@@ -157,7 +157,7 @@ class Proposals:
         for waiting in [self._remove(number) for number in list(self._waiting) if number <= last_number]:
             call_back(waiting.done, None, unknown if waiting.command else None)
 
-    def answer(self, settled_index: float) -> None:
+    def complete(self, settled_index: float) -> None:
         """Call the callbacks of the applied proposals up to `settled_index`, which the other brokers have applied too.
 
         The callback of a later proposal is called once it has waited for `SETTLE_SECONDS`.
@@ -183,7 +183,7 @@ class Proposals:
 
     def close(self, error: KafkaError) -> None:
         """Deliver the results of the applied proposals, and fail all other proposals with `error`."""
-        self.answer(inf)
+        self.complete(inf)
         self._fail(lambda waiting: True, error)
 
     def _fail(self, chosen: Callable[[_Waiting], bool], error: KafkaError) -> None:

@@ -59,7 +59,7 @@ async def show(page: Page) -> Response:
         "broker_partitions.html",
         broker=broker,
         is_controller=broker.id == found.controller,
-        listeners=await _listeners(page, broker) if _answers(broker) else {},
+        listeners=await _listeners(page, broker) if _is_responding(broker) else {},
         order=order,
         rows=page.rows(order.sorted(replicas)),
     )
@@ -70,7 +70,7 @@ async def configs(page: Page) -> Response:
     found = await survey(page.cluster)
     broker, described = _named(page, Health(found)), []
     with page.attempt():
-        if not _answers(broker):
+        if not _is_responding(broker):
             raise Unreachable(
                 f"the configs of broker {broker.id} cannot be read, because the broker is {broker.state}"
             )
@@ -94,7 +94,7 @@ def _named(page: Page, health: Health) -> BrokerHealth:
     raise Missing(f"there is no broker {page.name!r}. See the overview for a list of brokers")
 
 
-def _answers(broker: BrokerHealth) -> bool:
+def _is_responding(broker: BrokerHealth) -> bool:
     return broker.state not in ("down", "silent")
 
 

@@ -23,12 +23,12 @@ from kbroker.groups.classic.join_phase import JoinPhase
 from kbroker.groups.classic.members import NEVER, NOBODY, Member, Roster, offered_bytes
 from kbroker.groups.classic.subscriptions import topics_of
 from kbroker.groups.events import (
-    Answer,
     Commit,
     Described,
     Effect,
     Event,
     GroupRecord,
+    GroupResponse,
     Heartbeat,
     HeartbeatResult,
     Join,
@@ -229,7 +229,7 @@ class ClassicGroup:
         effects: list[Effect] = []
         self._effects, self._now = effects, now
         for member in self._roster.members.values():
-            self._answer_waiting(member, JoinResult(error, member.member_id), SyncResult(error))
+            self._respond_to_waiting(member, JoinResult(error, member.member_id), SyncResult(error))
         self._enter(GroupState.DEAD)
         self._roster = Roster()
         self._pending.clear()
@@ -458,7 +458,7 @@ class ClassicGroup:
         """
         old_id = member.member_id
         fenced = ErrorCode.FENCED_INSTANCE_ID
-        self._answer_waiting(member, JoinResult(fenced, old_id), SyncResult(fenced))
+        self._respond_to_waiting(member, JoinResult(fenced, old_id), SyncResult(fenced))
         change = _RenameWrite(
             member_id,
             event.may_skip_assignment,
@@ -494,18 +494,18 @@ class ClassicGroup:
             self._roster.update(
                 member, change.old_protocols, change.old_rebalance_timeout_ms, change.old_session_timeout_ms
             )
-            answer = self._join_result(
+            response = self._join_result(
                 member, error=error, member_id="", leader=change.old_leader, members=()
             )
         elif change.may_skip_assignment:
             # Tell a restarted leader that it is the leader, but must skip the assignment (KIP-814).
-            answer = self._join_result(member, skip=member.member_id == self._roster.leader)
+            response = self._join_result(member, skip=member.member_id == self._roster.leader)
         else:
             # An older client would compute a new assignment if it saw itself as the leader, so send it the leader's old
             # id.
-            answer = self._join_result(member, leader=change.old_leader, members=())
+            response = self._join_result(member, leader=change.old_leader, members=())
         self._renew_session(member)
-        self._reply(to, answer)
+        self._reply(to, response)
 
     # -- Rebalancing
 
@@ -694,8 +694,10 @@ class ClassicGroup:
             self._reply(event.to, LeaveResult(ErrorCode.COORDINATOR_NOT_AVAILABLE))
             return
         size = len(self._roster)
-        answers = tuple((each.member_id, each.instance_id, self._leave_one(each)) for each in event.members)
-        self._reply(event.to, LeaveResult(ErrorCode.NONE, answers))
+        member_responses = tuple(
+            (each.member_id, each.instance_id, self._leave_one(each)) for each in event.members
+        )
+        self._reply(event.to, LeaveResult(ErrorCode.NONE, member_responses))
         if len(self._roster) < size:
             self._rebalance()
         else:
@@ -809,8 +811,8 @@ class ClassicGroup:
 
     # -- Building responses
 
-    def _reply(self, to: Any, answer: Answer) -> None:
-        self._effects.append(Reply(to, answer))
+    def _reply(self, to: Any, response: GroupResponse) -> None:
+        self._effects.append(Reply(to, response))
 
     def _join_result(
         self,
@@ -847,7 +849,7 @@ class ClassicGroup:
     def _sync_result(self, member: Member) -> SyncResult:
         return SyncResult(ErrorCode.NONE, self.protocol_type, self.protocol_name, member.assignment)
 
-    def _answer_waiting(self, member: Member, joined: JoinResult, synced: SyncResult) -> None:
+    def _respond_to_waiting(self, member: Member, joined: JoinResult, synced: SyncResult) -> None:
         """Answer the member's waiting JoinGroup and SyncGroup."""
         to = self._roster.take_joiner(member)
         if to is not NOBODY:
@@ -861,7 +863,7 @@ class ClassicGroup:
     def _remove(self, member: Member) -> None:
         """Remove a member. Its waiting requests fail with UNKNOWN_MEMBER_ID, so the client can rejoin as a new member."""
         gone = ErrorCode.UNKNOWN_MEMBER_ID
-        self._answer_waiting(member, JoinResult(gone), SyncResult(gone))
+        self._respond_to_waiting(member, JoinResult(gone), SyncResult(gone))
         self._roster.remove(member)
         self._unsynced.discard(member.member_id)
 

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
-from kbroker.groups.answers import refusal, unknown_group
 from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.classic.members import offered_bytes
 from kbroker.groups.context import GroupEnvironment
-from kbroker.groups.events import Answer, GroupRecord, Heartbeat, Join, Leave, Now, Save, Sync
+from kbroker.groups.events import GroupRecord, GroupResponse, Heartbeat, Join, Leave, Now, Save, Sync
 from kbroker.groups.group import Group, Opened
 from kbroker.groups.kinds import CONSUMER, STREAMS
+from kbroker.groups.responses import refusal, unknown_group
 
 # The limit on one member's metadata in all its protocols, as a multiple of the offsets topic's maximum batch size. A
 # member with more is rejected, because the metadata stays in memory until the session expires, even if the client
@@ -29,7 +29,7 @@ def open_group(
     request: Join | Sync | Heartbeat | Leave,
     env: GroupEnvironment,
     now: Now,
-) -> Opened | Answer:
+) -> Opened | GroupResponse:
     """Create a group for a new member's JoinGroup, replacing an empty consumer or streams group with the same id."""
     gives_way = found is None or (found.kind in (CONSUMER, STREAMS) and found.is_empty)
     if not gives_way and type(request) is Join:

@@ -9,17 +9,16 @@ from __future__ import annotations
 from typing import Any, NamedTuple, cast
 
 from kbroker.errors import ErrorCode, KafkaError
-from kbroker.groups.answers import refusal
 from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE
 from kbroker.groups.consumer import classic_members, heartbeats, migration
 from kbroker.groups.consumer.events import ConsumerHeartbeat, ConsumerHeartbeatResult
 from kbroker.groups.consumer.member import Member
 from kbroker.groups.consumer.state import GroupState, Matched
 from kbroker.groups.events import (
-    Answer,
     Commit,
     Described,
     Effect,
+    GroupResponse,
     Heartbeat,
     Join,
     Leave,
@@ -35,6 +34,7 @@ from kbroker.groups.events import (
 )
 from kbroker.groups.kinds import CLASSIC, CONSUMER
 from kbroker.groups.records import Record
+from kbroker.groups.responses import refusal
 from kbroker.groups.target import NOTHING, Assignment, Planned
 
 
@@ -82,25 +82,25 @@ class ConsumerGroup:
         """Handle one event. Returns its effects, in the order in which they must be carried out."""
         state, roster, members = self._state, self._state.roster, self._state.members.by_id
         had_own_members = roster.classic < len(members)
-        answer = self._decide(event, now)
+        response = self._decide(event, now)
         downgrade = successor = None
         if had_own_members and 0 < roster.classic == len(members):
             if isinstance(event, Join) and event.instance_id is not None and state.members.state == "Stable":
                 successor = event
             downgrade = migration.downgrade(state, successor, now)
         if downgrade is None:
-            if answer is None or not answer.error:
+            if response is None or not response.error:
                 state.advance_epoch(now)
             was, self.state = self.state, state.members.state
             state.members.log_state(was, self.state)
         effects = state.changes.take()
         if downgrade is not None:
             effects += downgrade
-        if answer is not None and (downgrade is None or successor is None):
-            effects.append(Reply(event.to, answer))
+        if response is not None and (downgrade is None or successor is None):
+            effects.append(Reply(event.to, response))
         return effects
 
-    def _decide(self, event: Any, now: Now) -> Answer | None:
+    def _decide(self, event: Any, now: Now) -> GroupResponse | None:
         state = self._state
         try:
             if isinstance(event, ConsumerHeartbeat | Heartbeat | Join | Sync):

@@ -13,7 +13,7 @@ from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.records import StoredGroup
 from kbroker.groups.consumer.state import GroupState
 from kbroker.groups.context import GroupEnvironment
-from kbroker.groups.events import Answer, Now, Save
+from kbroker.groups.events import GroupResponse, Now, Save
 from kbroker.groups.group import Group, Opened
 from kbroker.groups.held import JOIN_EPOCH
 
@@ -23,7 +23,7 @@ _MEMBER_ITEMS = 10
 
 def open_group(
     group_id: str, found: Group | None, request: ConsumerHeartbeat, env: GroupEnvironment, now: Now
-) -> Opened | Answer:
+) -> Opened | GroupResponse:
     """Create a consumer group for a joining member. An existing classic group is converted, keeping members and offsets."""
     if request.epoch != JOIN_EPOCH or not (found is None or isinstance(found, ClassicGroup)):
         return ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, not_found(group_id, found))

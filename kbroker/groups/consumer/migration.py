@@ -195,5 +195,5 @@ def _classic_record(state: GroupState, successor: Join | None, now: Now) -> Grou
     )
 
 
-def _ignore(answer: object) -> None:
+def _ignore(response: object) -> None:
     """Drop an answer that no client waits for."""

@@ -14,7 +14,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.changes import Changes
 from kbroker.groups.context import GroupEnvironment
 from kbroker.groups.deadlines import Deadlines
-from kbroker.groups.events import Answer, Commit, Described, Effect, Listed, Now, Reply, Tick
+from kbroker.groups.events import Commit, Described, Effect, GroupResponse, Listed, Now, Reply, Tick
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.refusals import RAISE_LIMIT, Refusals
 from kbroker.groups.share import planning, records
@@ -90,23 +90,23 @@ class ShareGroup:
 
     def handle(self, event: Any, now: Now) -> list[Effect]:
         """Handle one event. Returns its effects, in the order in which they must be carried out."""
-        answer: Answer | None = None
+        response: GroupResponse | None = None
         try:
             match event:
                 case ShareHeartbeat():
-                    answer = self._heartbeat(event, now)
+                    response = self._heartbeat(event, now)
                 case ChangePartitions():
-                    answer = self._change_partitions(event)
+                    response = self._change_partitions(event)
                 case SharePlanned():
                     self._take_target(event, now)
                 case Tick():
                     for member_id in self._sessions.take_due(now.monotonic):
                         self._remove(self._members[member_id], "its session timed out")
         except KafkaError as error:
-            answer = event.refused(error.code)._replace(message=error.message)
+            response = event.refused(error.code)._replace(message=error.message)
         effects = self._changes.take()
-        if answer is not None:
-            effects.append(Reply(event.to, answer))
+        if response is not None:
+            effects.append(Reply(event.to, response))
         return effects
 
     def close(self, error: ErrorCode, now: Now) -> list[Effect]:

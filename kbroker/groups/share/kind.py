@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.groups.context import GroupEnvironment
-from kbroker.groups.events import Answer, Now
+from kbroker.groups.events import GroupResponse, Now
 from kbroker.groups.group import Group, Opened
 from kbroker.groups.share.events import JOIN_EPOCH, ChangePartitions, ShareHeartbeat
 from kbroker.groups.share.group import ShareGroup
@@ -20,7 +20,7 @@ def open_group(
     request: ShareHeartbeat | ChangePartitions,
     env: GroupEnvironment,
     now: Now,
-) -> Opened | Answer:
+) -> Opened | GroupResponse:
     """Create a share group for a joining member, or for an admin who sets start offsets.
 
     An existing group of another type is never replaced.

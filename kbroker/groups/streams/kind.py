@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.groups.context import GroupEnvironment
-from kbroker.groups.events import Answer, Now, Save
+from kbroker.groups.events import GroupResponse, Now, Save
 from kbroker.groups.group import Group, Opened
 from kbroker.groups.kinds import CLASSIC
 from kbroker.groups.streams import heartbeats, topology
@@ -22,7 +22,7 @@ _MEMBER_ITEMS = 10
 
 def open_group(
     group_id: str, found: Group | None, request: StreamsHeartbeat, env: GroupEnvironment, now: Now
-) -> Opened | Answer:
+) -> Opened | GroupResponse:
     """Create a streams group for a joining member. It replaces an empty classic group, and keeps that group's offsets."""
     if request.topology is None or (found is not None and (found.kind != CLASSIC or not found.is_empty)):
         return StreamsHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, _why_refused(group_id, found))

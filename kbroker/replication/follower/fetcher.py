@@ -38,8 +38,6 @@ from kbroker.replication.context import ReplicationContext
 from kbroker.replication.follower.leader_link import LeaderLink, LinkUser
 from kbroker.replication.follower.role import Fetching, Following
 from kbroker.replication.frames import (
-    ANSWER,
-    ANSWERS_IN_FLIGHT_MAX,
     DIVERGED,
     ENTRIES_MAX,
     FORGET,
@@ -48,6 +46,8 @@ from kbroker.replication.frames import (
     PART_BYTES,
     PRODUCERS,
     REQUEST,
+    RESPONSE_HEADER,
+    RESPONSES_IN_FLIGHT_MAX,
     RESTART,
     THROTTLED_RECORDS,
     VERSION,
@@ -202,8 +202,8 @@ class Fetcher(Fetching, LinkUser, Settler):
 
     def handle(self, frame: memoryview, at: int, end: int) -> None:
         """Handle one response from the leader, which is in `frame[at:end]`."""
-        version, invitations, parts = ANSWER.unpack_from(frame, at)
-        at += ANSWER.size
+        version, invitations, parts = RESPONSE_HEADER.unpack_from(frame, at)
+        at += RESPONSE_HEADER.size
         if version != VERSION or at + invitations * INVITATION.size + parts * PART_BYTES > end:
             raise ProtocolError(f"a leader's response with version {version} cannot be read")
         for _ in range(invitations):
@@ -212,17 +212,17 @@ class Fetcher(Fetching, LinkUser, Settler):
             self._open(topic_id, index, epoch)
         if self._admission.is_full and end - at > parts * PART_BYTES:
             return self._wait_for_room(memoryview(bytearray(frame[at:end])), parts)
-        self._take_answer(frame, at, end, parts)
+        self._take_response(frame, at, end, parts)
 
-    def _wait_for_room(self, answer: memoryview, parts: int) -> None:
+    def _wait_for_room(self, response: memoryview, parts: int) -> None:
         """Hold a response until admission control allows writing its records, and read no further response until then."""
         self._link.pause()
-        ticket = self._ticket = self._admission.ask(self._leader, len(answer), is_leader=True)
-        ticket.when_granted(partial(self._take_admitted, answer, parts))
+        ticket = self._ticket = self._admission.ask(self._leader, len(response), is_leader=True)
+        ticket.when_granted(partial(self._take_admitted, response, parts))
 
-    def _take_admitted(self, answer: memoryview, parts: int) -> None:
+    def _take_admitted(self, response: memoryview, parts: int) -> None:
         try:
-            self._take_answer(answer, 0, len(answer), parts)
+            self._take_response(response, 0, len(response), parts)
         except Exception as error:  # noqa: BLE001 - an error boundary, so that other writers continue
             self.failed(error)
         self._close_ticket()
@@ -233,7 +233,7 @@ class Fetcher(Fetching, LinkUser, Settler):
             self._ticket.close()
             self._ticket = None
 
-    def _take_answer(self, frame: memoryview, at: int, end: int, parts: int) -> None:
+    def _take_response(self, frame: memoryview, at: int, end: int, parts: int) -> None:
         turn = self._turn
         if turn.buffer_holders is not None or end - at <= COPIED_BATCH_BYTES_MAX:
             return self._take_parts(frame, at, end, parts)
@@ -289,7 +289,7 @@ class Fetcher(Fetching, LinkUser, Settler):
         if throttled:
             self._context.follower_throttle.take(throttled, self._context.clock.monotonic())
             self._renew_portion()
-        if self._taken >= ANSWERS_IN_FLIGHT_MAX or size >= LOUD_BYTES_MIN:
+        if self._taken >= RESPONSES_IN_FLIGHT_MAX or size >= LOUD_BYTES_MIN:
             self._request_due = True
             self._ask_turn()
 

@@ -19,7 +19,7 @@ Invariants:
 
 - A follower's position counts only after its fetch has matched the leader epoch, its registered broker epoch and the
   leader's log. A report beyond the records that it was sent is a protocol error.
-- At most `ANSWERS_IN_FLIGHT_MAX` answers with records are unconfirmed. Invitations, corrections and replies to pings
+- At most `RESPONSES_IN_FLIGHT_MAX` responses with records are unconfirmed. Invitations, corrections and replies to pings
   are sent regardless.
 - A feed that commits wait for is never throttled. Such feeds are served first, but cannot starve the other feeds.
 """
@@ -37,7 +37,6 @@ from kbroker.observe import logs
 from kbroker.replication import throttle
 from kbroker.replication.context import ReplicationContext
 from kbroker.replication.frames import (
-    ANSWERS_IN_FLIGHT_MAX,
     ENTRIES_MAX,
     FETCH,
     FORGET,
@@ -47,11 +46,11 @@ from kbroker.replication.frames import (
     PROGRESS_BYTES,
     RECORDS,
     REQUEST,
+    RESPONSES_IN_FLIGHT_MAX,
     RESTART,
     pack_part,
     unpack_progress,
 )
-from kbroker.replication.leader.answer import Answer
 from kbroker.replication.leader.divergence import (
     Fetch,
     find_divergence,
@@ -59,6 +58,7 @@ from kbroker.replication.leader.divergence import (
     missing_producers,
     verify_leader_epochs,
 )
+from kbroker.replication.leader.response_frame import ResponseFrame
 from kbroker.replication.leader.role import Feed, Leading, Session, role_of
 from kbroker.replication.leader.slowdown import Slowdown
 from kbroker.replication.leader.throttles import Throttles
@@ -71,7 +71,7 @@ from kbroker.turn import Settler
 logger = logs.get_logger("replication")
 
 # The limit on batch bytes in one response to a follower. The first batch is sent even if it is larger.
-ANSWER_BYTES_MAX: Final = 2_000_000
+RESPONSE_BYTES_MAX: Final = 2_000_000
 # A full response may exceed its size limit by this fraction, to include the partitions that have the fewest bytes to
 # send. This keeps a small write from waiting behind every partition that has a backlog.
 SMALL_WRITES_FRACTION: Final = 0.25
@@ -81,7 +81,7 @@ SMALL_WRITES_FRACTION: Final = 0.25
 WATERMARK_SECONDS: Final = 0.05
 # The most consecutive responses to a follower that its in-sync partitions may fill. The next response begins with the
 # partitions that are catching up, so that they are not starved.
-MEMBERS_ANSWERS_MAX: Final = 4
+IN_SYNC_RESPONSES_MAX: Final = 4
 # The most fetches that begin in one event loop iteration. Each reads epochs and batch headers, and thousands arrive at
 # once after a leader change.
 BEGINS_MAX: Final = 200
@@ -116,7 +116,7 @@ class FollowerSession(Session, Settler):
         self._ready: dict[Feed, None] = {}
         self._behind: dict[Feed, None] = {}
         # How many more responses the in-sync partitions may fill before the partitions that are catching up go first.
-        self._answers_before_behind = MEMBERS_ANSWERS_MAX
+        self._responses_before_behind = IN_SYNC_RESPONSES_MAX
         # Partitions that have only a new high watermark to send, each with the value of `_round` when it began to wait.
         self._later: dict[Feed, int] = {}
         self._round = 0
@@ -320,7 +320,7 @@ class FollowerSession(Session, Settler):
     def send_soon(self, feed: Feed) -> None:
         """Queue a partition to be sent to the follower as soon as possible."""
         (self._ready if feed.is_counted else self._behind)[feed] = None
-        if self._in_flight < ANSWERS_IN_FLIGHT_MAX:
+        if self._in_flight < RESPONSES_IN_FLIGHT_MAX:
             self._ask_turn()
 
     def _unqueue(self, feed: Feed) -> None:
@@ -384,62 +384,62 @@ class FollowerSession(Session, Settler):
         responses = self.connection.responses
         while responses.open and (self._invitations or self._corrections or self._sign_of_life_due):
             self._sign_of_life_due = False
-            answer = Answer(_first_of(self._invitations), ANSWER_BYTES_MAX)
+            response = ResponseFrame(_first_of(self._invitations), RESPONSE_BYTES_MAX)
             for part in _first_of(self._corrections):
-                answer.add_correction(part)
-            responses.put_pieces(answer.frame())
-        while (self._ready or self._behind) and self._in_flight < ANSWERS_IN_FLIGHT_MAX:
+                response.add_correction(part)
+            responses.put_pieces(response.frame())
+        while (self._ready or self._behind) and self._in_flight < RESPONSES_IN_FLIGHT_MAX:
             if self._is_round_quiet:
                 self._add_old_watermarks()
-            answer = Answer([], ANSWER_BYTES_MAX)
-            self._fill_in_order(answer)
+            response = ResponseFrame([], RESPONSE_BYTES_MAX)
+            self._fill_in_order(response)
             if self._ready:
-                self._add_small_writes(answer)
-            if answer.record_bytes:
+                self._add_small_writes(response)
+            if response.record_bytes:
                 self._in_flight += 1
-                self._counters.sent(answer.record_bytes)
-            if answer.parts:
-                responses.put_pieces(answer.frame())
+                self._counters.sent(response.record_bytes)
+            if response.parts:
+                responses.put_pieces(response.frame())
 
-    def _fill_in_order(self, answer: Answer) -> None:
+    def _fill_in_order(self, response: ResponseFrame) -> None:
         """Fill a response with the in-sync partitions first, and then with the partitions that are catching up.
 
-        The order is reversed after MEMBERS_ANSWERS_MAX full responses, so that catching up is not starved.
+        The order is reversed after IN_SYNC_RESPONSES_MAX full responses, so that catching up is not starved.
         """
-        if self._answers_before_behind <= 0:
-            self._answers_before_behind = MEMBERS_ANSWERS_MAX
-            if self._fill(answer, self._behind):
-                self._fill(answer, self._ready)
-        elif not self._fill(answer, self._ready):
-            self._answers_before_behind -= 1
+        if self._responses_before_behind <= 0:
+            self._responses_before_behind = IN_SYNC_RESPONSES_MAX
+            if self._fill(response, self._behind):
+                self._fill(response, self._ready)
+        elif not self._fill(response, self._ready):
+            self._responses_before_behind -= 1
         elif self._behind:
-            size = answer.record_bytes
-            if not self._fill(answer, self._behind) and answer.record_bytes == size:
+            size = response.record_bytes
+            if not self._fill(response, self._behind) and response.record_bytes == size:
                 # The next catch-up batch is too large for the remaining space, so it must begin the next response.
-                self._answers_before_behind = 0
+                self._responses_before_behind = 0
 
-    def _add_small_writes(self, answer: Answer) -> None:
+    def _add_small_writes(self, response: ResponseFrame) -> None:
         """Extend a full response with the in-sync partitions that have the fewest bytes to send."""
-        answer.extend(int(SMALL_WRITES_FRACTION * ANSWER_BYTES_MAX))
-        for feed in sorted(islice(self._ready, ENTRIES_MAX - answer.parts), key=Feed.unsent_bytes):
-            if feed.unsent_bytes() >= answer.room:
+        response.extend(int(SMALL_WRITES_FRACTION * RESPONSE_BYTES_MAX))
+        for feed in sorted(islice(self._ready, ENTRIES_MAX - response.parts), key=Feed.unsent_bytes):
+            if feed.unsent_bytes() >= response.room:
                 return
-            self._add(feed, answer)
+            self._add(feed, response)
 
-    def _fill(self, answer: Answer, feeds: dict[Feed, None]) -> bool:
+    def _fill(self, response: ResponseFrame, feeds: dict[Feed, None]) -> bool:
         """Add partitions from `feeds` to a response, in order. Return whether the response still has room."""
-        for feed in list(islice(feeds, ENTRIES_MAX - answer.parts)):
-            if not self._add(feed, answer):
+        for feed in list(islice(feeds, ENTRIES_MAX - response.parts)):
+            if not self._add(feed, response):
                 return False
-        return answer.parts < ENTRIES_MAX
+        return response.parts < ENTRIES_MAX
 
-    def _add(self, feed: Feed, answer: Answer) -> bool:
+    def _add(self, feed: Feed, response: ResponseFrame) -> bool:
         """Add one partition's unsent records and offsets to a response. Return False if the response is full.
 
         A partition whose next batch does not fit keeps its place in the queue.
         """
         partition = feed.leading.partition
-        log, room = partition.log, answer.room
+        log, room = partition.log, response.room
         # In-sync followers are never throttled, because producers wait for them.
         is_throttled = not feed.is_counted
         if is_throttled:
@@ -450,10 +450,12 @@ class FollowerSession(Session, Settler):
         offset, region, epoch = feed.next_offset, None, partition.leader_epoch
         try:
             if offset < log.start and offset < first_batch_offset(log):
-                return self._restart(feed, answer)
+                return self._restart(feed, response)
             if offset < log.readable:
                 first = max(offset, log.start)
-                region = log.read(first, up_to=log.readable, max_bytes=room, min_one=not answer.record_bytes)
+                region = log.read(
+                    first, up_to=log.readable, max_bytes=room, min_one=not response.record_bytes
+                )
                 if region is not None:
                     if first < feed.leading.epoch_start:
                         region, epoch = _within_one_epoch(feed.leading, region, first)
@@ -465,7 +467,7 @@ class FollowerSession(Session, Settler):
                         partition.high_watermark, feed.leading.epoch_start
                     ):
                         check_edges(log, region, first, gaps=log.may_have_gaps or feed.leading.is_damaged)
-                elif answer.record_bytes:
+                elif response.record_bytes:
                     return False
         except KafkaError:
             # The log has already reported the read error, so only retry later.
@@ -478,10 +480,10 @@ class FollowerSession(Session, Settler):
         kind = self._throttles.charge(feed, size, offset) if is_throttled else RECORDS
         if feed.mark_sent(log.start, partition.high_watermark, offset):
             start = feed.leading.in_sync.start_for(self.broker, log.start)
-            answer.add(
+            response.add(
                 pack_part(feed.number, kind, epoch, offset, partition.high_watermark, start, size), region
             )
-        return answer.room > 0
+        return response.room > 0
 
     def _hold(self, feed: Feed) -> bool:
         self._unqueue(feed)
@@ -489,10 +491,10 @@ class FollowerSession(Session, Settler):
         self._retry_later()
         return True
 
-    def _restart(self, feed: Feed, answer: Answer) -> bool:
+    def _restart(self, feed: Feed, response: ResponseFrame) -> bool:
         """Tell the follower to drop its log and start over, because its next records were deleted before being sent."""
         first = first_batch_offset(feed.leading.partition.log)
-        answer.add(pack_part(feed.number, RESTART, -1, first, 0, 0, 0), None)
+        response.add(pack_part(feed.number, RESTART, -1, first, 0, 0, 0), None)
         self.remove(feed)
         return True
 

@@ -217,9 +217,9 @@ class _Inclusion:
         is_listed = any(name in each.properties for each in writer.plain)
         if self._is_lenient and not (is_listed and name in reader.properties):
             return
-        answers = {pattern: patterns.matches(pattern, name, self._steps) for pattern in reader.patterns}
-        for pattern, answer in answers.items():
-            if answer is not False:
+        results = {pattern: patterns.matches(pattern, name, self._steps) for pattern in reader.patterns}
+        for pattern, result in results.items():
+            if result is not False:
                 yield from self._reasons(
                     reader.patterns[pattern], writer.property(name, matched=[pattern]), path
                 )
@@ -235,8 +235,8 @@ class _Inclusion:
                 )
                 reasons = [Incompatibility("PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", path, reason)]
             yield from reasons
-        elif reader.additional and not any(answers.values()):
-            reasons = self._reasons(reader.additional, writer.property(name, unmatched=answers), path)
+        elif reader.additional and not any(results.values()):
+            reasons = self._reasons(reader.additional, writer.property(name, unmatched=results), path)
             if reasons and not reader.additional.kinds:
                 reason = "only the writer lists this property, and the reader allows no additional properties"
                 reasons = [Incompatibility("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", path, reason)]

@@ -80,15 +80,15 @@ class Writer:
         self._steps.take(len(known))
         found: list[Node | None] = []
         for node in self._each():
-            answers = {
+            results = {
                 pattern: known[pattern] if pattern in known else patterns.matches(pattern, name, self._steps)
                 for pattern in node.patterns
             }
-            self._steps.take(len(answers))
-            found += [node.patterns[pattern] for pattern, answer in answers.items() if answer]
+            self._steps.take(len(results))
+            found += [node.patterns[pattern] for pattern, result in results.items() if result]
             if name in node.properties:
                 found.append(node.properties[name])
-            elif all(answer is False for answer in answers.values()):
+            elif all(result is False for result in results.values()):
                 found.append(node.additional)
         return self.of(found)
 

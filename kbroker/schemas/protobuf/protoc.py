@@ -80,16 +80,16 @@ class Protoc:
 
     def _run(self, job: bytes) -> bool:
         process = self._exchange(None)
-        answer = _ask(process, job) if process else b""
+        response = _ask(process, job) if process else b""
         # The idle process may have exited because of its idle timeout. Retry in a new process, unless the job timed
         # out.
-        if process is None or (not answer and _end(process) != -signal.SIGALRM):
+        if process is None or (not response and _end(process) != -signal.SIGALRM):
             process = _start()
-            answer = _ask(process, job)
-        if answer:
+            response = _ask(process, job)
+        if response:
             if spare := self._exchange(process):
                 _end(spare)
-            return answer == b"0\n"
+            return response == b"0\n"
         status = _end(process)
         if status == -signal.SIGALRM:
             raise SchemaTooLarge(f"protoc took more than {self._seconds_max} s to compile the schema")

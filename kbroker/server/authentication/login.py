@@ -236,7 +236,7 @@ class Login:
 
     def _challenge(self, slot: Slot, data: bytes) -> None:
         self._state = State.EXCHANGE
-        self._answer(slot, data)
+        self._respond(slot, data)
 
     def _accept(self, slot: Slot, accepted: Accepted) -> None:
         context, connection = self._context, self._connection
@@ -248,7 +248,7 @@ class Login:
             self._expiry = context.clock.call_at(context.clock.monotonic() + lifetime_ms / 1000, self._expire)
         connection.context.authenticated_as(f"User:{accepted.user}")
         connection.route(self._dispatch)
-        self._answer(slot, accepted.data, lifetime_ms)
+        self._respond(slot, accepted.data, lifetime_ms)
         self._bare = False
 
     def _lifetime_ms(self, accepted: Accepted) -> int:
@@ -283,7 +283,7 @@ class Login:
             self._connection, reason, why, cure, mechanism=self._mechanism, user=user
         )
 
-    def _answer(self, slot: Slot, data: bytes, lifetime_ms: int = 0) -> None:
+    def _respond(self, slot: Slot, data: bytes, lifetime_ms: int = 0) -> None:
         if self._bare:
             self._connection.responses.put(len(data).to_bytes(SIZE_BYTES, "big") + data)
         else:

@@ -78,9 +78,9 @@ def _when_auditable(handler: Handler, services: Any, call: Call, request: Messag
     return (yield from _audit(call, request, handler(services, call, request)))
 
 
-def _audit(call: Call, request: Message, answer: Any) -> Steps[Any]:
+def _audit(call: Call, request: Message, returned: Any) -> Steps[Any]:
     """Write the audit lines of a request before its response is sent."""
-    response = yield from response_of(answer)
+    response = yield from response_of(returned)
     for change in CHANGES[request.API_KEY](request, response):
         call.changed(*change)
         yield 1

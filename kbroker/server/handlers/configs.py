@@ -349,10 +349,10 @@ def _altering(
     levels: list[LevelChange] = []
     changes: list[tuple[ConfigChange, AlterConfigsResourceResponse]] = []
     for each in request.resources:
-        answer = AlterConfigsResourceResponse(
+        resource_response = AlterConfigsResourceResponse(
             resource_type=each.resource_type, resource_name=each.resource_name, error_message=None
         )
-        response.responses.append(answer)
+        response.responses.append(resource_response)
         try:
             _check_allowed(call, each.resource_type, each.resource_name)
             if behind is not None:
@@ -366,9 +366,9 @@ def _altering(
             else:
                 _check_topic_state(services, call, change)
                 yield from _check_tiering(services, tiering, change)
-                changes.append((change, answer))
+                changes.append((change, resource_response))
         except KafkaError as error:
-            _refuse(answer, error)
+            _refuse(resource_response, error)
         yield 1 + len(each.configs)
     if request.validate_only:
         return response
@@ -376,9 +376,9 @@ def _altering(
         level.apply()
     left_out = {change.name for change, _ in changes if _is_left_out(services, change)}
     results = yield from proposed_in_slices(services, AlterConfigs, [change for change, _ in changes])
-    for (change, answer), result in zip(changes, results, strict=True):
+    for (change, resource_response), result in zip(changes, results, strict=True):
         if isinstance(result, KafkaError):
-            _refuse(answer, result)
+            _refuse(resource_response, result)
         elif change.name not in left_out and _is_left_out(services, change):
             hint = f"unset {COPY_DISABLE} to include the topic in the backup"
             get_logger("backup").warning("topic left out of the backup", topic=change.name, cure=hint)
@@ -394,8 +394,8 @@ def _is_left_out(services: Services, change: ConfigChange) -> bool:
     )
 
 
-def _refuse(answer: AlterConfigsResourceResponse, error: KafkaError) -> None:
-    answer.error_code, answer.error_message = error.code, reason(error)
+def _refuse(resource_response: AlterConfigsResourceResponse, error: KafkaError) -> None:
+    resource_response.error_code, resource_response.error_message = error.code, reason(error)
 
 
 def _incremental_change(

@@ -36,14 +36,14 @@ def handle_delete_records(
     v2 flexible
     """
     ended: Awaited[DeleteRecordsResponse | BaseException] = Awaited()
-    answer = _PendingDeletion(ended, request.timeout_ms)
-    answer.response.topics = yield from each_partition(
+    deletion = _PendingDeletion(ended, request.timeout_ms)
+    deletion.response.topics = yield from each_partition(
         request.topics,
         lambda topic: topic.partitions,
-        lambda topic, asked: answer.of(services, call, topic.name, asked),
+        lambda topic, asked: deletion.of(services, call, topic.name, asked),
         lambda topic, results: DeleteRecordsTopicResult(name=topic.name, partitions=results),
     )
-    answer.partition_done()
+    deletion.partition_done()
     yield from ended
     if isinstance(ended.value, BaseException):
         raise ended.value

@@ -66,8 +66,8 @@ from kbroker.protocol.messages.fetch import FetchableTopicResponse, FetchRespons
 from kbroker.protocol.wire import compile_builder
 from kbroker.replication.partition import Partition
 from kbroker.server.call import Call, Pause
-from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS, PartitionAnswer, TopicKey, plain_frame
 from kbroker.server.fetch_decoder import AnyPartition, AnyRequest, AnyTopic
+from kbroker.server.fetch_responses import FIRST_WITH_TOPIC_IDS, PartitionFetchResponse, TopicKey, plain_frame
 from kbroker.server.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
@@ -85,7 +85,7 @@ from kbroker.server.services import Services
 logger = logs.get_logger("server")
 
 # While a request waits on more partitions than this, the broker stops reading from its connection, as Kafka does. A
-# connection may have `net.responses.UNANSWERED_MAX` smaller requests waiting, whose state takes about 10 MB.
+# connection may have `net.responses.PENDING_REQUESTS_MAX` smaller requests waiting, whose state takes about 10 MB.
 WAITING_PARTITIONS_MAX: Final = 100
 # The longest wait for records while this broker shuts down. @platformatic/kafka switches to a new leader only after a
 # successful response, which must arrive before this broker stops.
@@ -165,7 +165,7 @@ def _session_of(services: Services, call: Call, request: AnyRequest) -> FetchSes
         session = sessions.use(request.session_id, epoch, by_id=with_ids, access=call.access)
         # The session's previous request may still be waiting on another connection. Answer it now to free the session.
         if session.on_ready is not None:
-            session.on_ready.answer_now()
+            session.on_ready.respond_now()
     return session
 
 
@@ -258,7 +258,7 @@ class _Fetch(WaitingRequest, Reader):
                 self._session.mark_all_ready()
             found = self.read_at_once() or (yield from self._read_in_steps(step))
         # A full (non-incremental) response must list all partitions, including unchanged ones.
-        if not self._incremental and len(found.answers) < len(self._session.entries):
+        if not self._incremental and len(found.responses) < len(self._session.entries):
             self._session.mark_all_ready()
             found = self.read_at_once() or (yield from self._read_in_steps(step))
         yield from self.respond(found)
@@ -327,7 +327,7 @@ class _Fetch(WaitingRequest, Reader):
         session, found = self._session, ReadResult()
         self._has_moved = False
         for entries in slices(list(session.ready)):
-            answers_before = len(found.answers)
+            responses_before = len(found.responses)
             while True:
                 count = 1 if step.waits else READ_AT_ONCE
                 for at in range(0, len(entries), count):
@@ -336,7 +336,7 @@ class _Fetch(WaitingRequest, Reader):
                     yield len(some)
                 if not found.not_cached:
                     break
-                step.load(session.undo_read(entries, found, answers_before))
+                step.load(session.undo_read(entries, found, responses_before))
                 while step.is_loading:
                     yield _FOR_HEADERS
                 entries = [entry for entry in entries if entry in session.ready]  # the session may have ended
@@ -402,14 +402,16 @@ class _Fetch(WaitingRequest, Reader):
         if session.unsent_changes:
             yield from session.add_unsent_changes(found, services.partitions, self)
         if slot is not None and self._by_id and slot.takes_encoded():
-            self._frame = plain_frame([data for _, data in found.answers], session.id, slot.correlation_id)
+            self._frame = plain_frame([data for _, data in found.responses], session.id, slot.correlation_id)
             if self._frame is not None:
-                session.mark_sent(found.answers)
+                session.mark_sent(found.responses)
                 return
         topics: Topics = {}
-        for answers in slices(found.answers) if len(found.answers) > READ_AT_ONCE else (found.answers,):
-            self._add(topics, answers)
-            yield len(answers)
+        for responses in (
+            slices(found.responses) if len(found.responses) > READ_AT_ONCE else (found.responses,)
+        ):
+            self._add(topics, responses)
+            yield len(responses)
         response = self._response = _response_of(session.id, list(topics.values()))
         if found.failed:
             LeaderHints(services, self._call.listener).add_to_fetch(response, self._call.version)
@@ -419,24 +421,24 @@ class _Fetch(WaitingRequest, Reader):
 
         Return False if the response has nothing left to send.
         """
-        regions = [data.archived_region() for _, data in found.answers]
+        regions = [data.archived_region() for _, data in found.responses]
         archived = [each for each in regions if each is not None]
         if self.load_meter().fetched(archived, found.size, is_loading=found.is_loading):
             return True
-        for _, data in found.answers:
+        for _, data in found.responses:
             if data.archived_region() is None:
                 data.drop_records()
         return bool(archived) or found.failed
 
-    def _add(self, topics: Topics, answers: list[tuple[SessionPartition, PartitionAnswer]]) -> None:
-        """Add `answers` to the response's `topics`, and record in the session that they were sent."""
-        for entry, data in answers:
+    def _add(self, topics: Topics, responses: list[tuple[SessionPartition, PartitionFetchResponse]]) -> None:
+        """Add `responses` to the response's `topics`, and record in the session that they were sent."""
+        for entry, data in responses:
             key = entry.topic
             topic = topics.get(key)
             if topic is None:
                 topic = topics[key] = (_topic_by_id if self._by_id else _topic_by_name)(key, [])
             topic.partitions.append(data.message())
-        self._session.mark_sent(answers)
+        self._session.mark_sent(responses)
 
     def take_response(self) -> FetchResponse:
         """Return the message that `respond` built, and drop the reference to it."""
@@ -524,7 +526,7 @@ class _Fetch(WaitingRequest, Reader):
         if self._step is not None:
             self._step.ready()
 
-    def answer_now(self) -> None:
+    def respond_now(self) -> None:
         """Respond now with the available records, even if that blocks on the disk. The next request needs the session."""
         if self._step is not None:
             self._step.hurry()

@@ -37,22 +37,22 @@ def handle_offset_for_leader_epoch(
     deadline = services.clock.monotonic() + MANIFESTS_SECONDS_MAX
 
     def begin(topic: str, asked: OffsetForLeaderPartition) -> EpochEndOffset:
-        answer = EpochEndOffset(partition=asked.partition)
+        response = EpochEndOffset(partition=asked.partition)
         try:
-            _fill(services, call, topic, asked, answer)
+            _fill(services, call, topic, asked, response)
         except NotLoaded:
             tier = services.partitions.hosted(topic, asked.partition).tier
             assert tier is not None
             # This retriable error remains if the manifest is not loaded in time.
-            answer.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-            loading.append(tier.when_loaded(partial(_fill, services, call, topic, asked, answer), deadline))
-        return answer
+            response.error_code = ErrorCode.KAFKA_STORAGE_ERROR
+            loading.append(tier.when_loaded(partial(_fill, services, call, topic, asked, response), deadline))
+        return response
 
     topics = yield from each_partition(
         request.topics,
         lambda topic: topic.partitions,
         lambda topic, asked: begin(topic.topic, asked),
-        lambda topic, answers: OffsetForLeaderTopicResult(topic=topic.topic, partitions=answers),
+        lambda topic, responses: OffsetForLeaderTopicResult(topic=topic.topic, partitions=responses),
     )
     for steps in loading:
         with suppress(KafkaError):
@@ -62,7 +62,7 @@ def handle_offset_for_leader_epoch(
 
 
 def _fill(
-    services: Services, call: Call, topic: str, asked: OffsetForLeaderPartition, answer: EpochEndOffset
+    services: Services, call: Call, topic: str, asked: OffsetForLeaderPartition, response: EpochEndOffset
 ) -> None:
     try:
         if not call.allows(Resource.TOPIC, topic):
@@ -73,7 +73,7 @@ def _fill(
         if asked.leader_epoch > partition.leader_epoch:
             services.partitions.check_lease(partition)
     except KafkaError as error:
-        answer.error_code = error.code
+        response.error_code = error.code
     else:
-        answer.leader_epoch, answer.end_offset = partition.end_of_epoch(asked.leader_epoch)
-        answer.error_code = ErrorCode.NONE
+        response.leader_epoch, response.end_offset = partition.end_of_epoch(asked.leader_epoch)
+        response.error_code = ErrorCode.NONE

@@ -108,13 +108,15 @@ def handle_list_offsets(
     for topic in request.topics:
         repeated = yield from _repeated(topic.partitions)
         name = topic.name
-        answers: list[ListOffsetsPartitionResponse] = []
-        response.topics.append(_topic_response_of(name, answers))
+        partition_responses: list[ListOffsetsPartitionResponse] = []
+        response.topics.append(_topic_response_of(name, partition_responses))
         for asked in topic.partitions:
             index = asked.partition_index
             double = index in repeated or (name, index) in seen
-            answers.append(answer := _partition_response_of(index))
-            steps = _answer(services, call, request, name, asked, answer, searches, double=double)
+            partition_responses.append(partition_response := _partition_response_of(index))
+            steps = _fill_partition(
+                services, call, request, name, asked, partition_response, searches, double=double
+            )
             if services.partitions.tiering is not None and _is_tiered(services, name, asked):
                 seen.add((name, index))
                 tiered.append(steps)
@@ -156,9 +158,9 @@ def _latest_offsets(
         if (known := services.cluster.state.topics.get(topic.name)) is not None:
             topic_id = known.wire_id
             found += [
-                (topic_id, answer.partition_index, answer.offset)
-                for asked, answer in zip(topic.partitions[:room], result.partitions, strict=False)
-                if asked.timestamp == LATEST and not answer.error_code
+                (topic_id, partition_response.partition_index, partition_response.offset)
+                for asked, partition_response in zip(topic.partitions[:room], result.partitions, strict=False)
+                if asked.timestamp == LATEST and not partition_response.error_code
             ]
         room -= len(topic.partitions) or 1
         if room <= 0:
@@ -180,17 +182,17 @@ def _if_behind(services: Services, topic: str, asked: ListOffsetsPartition) -> P
 def _if_hosted(services: Services, topic: str, asked: ListOffsetsPartition) -> Partition | None:
     try:
         return services.partitions.get(topic, asked.partition_index)
-    except KafkaError:  # `_answer` reports the error
+    except KafkaError:  # `_fill_partition` reports the error
         return None
 
 
-def _answer(
+def _fill_partition(
     services: Services,
     call: Call,
     request: ListOffsetsRequest,
     topic: str,
     asked: ListOffsetsPartition,
-    answer: ListOffsetsPartitionResponse,
+    partition_response: ListOffsetsPartitionResponse,
     searches: _Searches,
     *,
     double: bool,
@@ -218,12 +220,12 @@ def _answer(
             else:
                 found = yield from _search(services, request, partition, timestamp, end, searches)
     except KafkaError as error:
-        answer.error_code = error.code
+        partition_response.error_code = error.code
     else:
         if found is not None:
-            answer.offset, answer.timestamp, epoch = found
+            partition_response.offset, partition_response.timestamp, epoch = found
             if call.version >= FIRST_WITH_EPOCHS:
-                answer.leader_epoch = epoch
+                partition_response.leader_epoch = epoch
     yield 1
 
 

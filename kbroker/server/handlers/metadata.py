@@ -81,21 +81,21 @@ def handle_metadata(services: Services, call: Call, request: MetadataRequest) ->
         yield 1
     if missing:
         refused |= yield from _create(services, call, missing)
-    answer = _ResponseBuilder(services, call, request)
+    builder = _ResponseBuilder(services, call, request)
     # Build the broker list before yielding, so that it matches the brokers that the partitions refer to.
-    response = answer.of(topics)
-    for topic in answer.each(asked, refused):
+    response = builder.of(topics)
+    for topic in builder.each(asked, refused):
         topics.append(topic)
         yield 1 + len(topic.partitions)
     return response
 
 
 def _describe_all(services: Services, call: Call, request: MetadataRequest) -> Work[MetadataResponse]:
-    answer, topics = _ResponseBuilder(services, call, request), services.cluster.state.topics
-    response = answer.of([])
+    builder, topics = _ResponseBuilder(services, call, request), services.cluster.state.topics
+    response = builder.of([])
     for name in list(topics):
         if (topic := topics.get(name)) is not None and call.shows(Resource.TOPIC, name):
-            response.topics.append(answer.topic(topic))
+            response.topics.append(builder.topic(topic))
             yield len(topic.partitions)
         yield 1
     return response
@@ -178,15 +178,15 @@ def _by_id(asked: list[MetadataRequestTopic]) -> bool:
 class _ResponseBuilder:
     """Builds one Metadata response."""
 
-    __slots__ = ("_answers", "_call", "_reachable", "_request", "_services", "_state", "_view")
+    __slots__ = ("_cache", "_call", "_reachable", "_request", "_services", "_state", "_view")
 
     def __init__(self, services: Services, call: Call, request: MetadataRequest) -> None:
         self._services = services
         self._request = request
         self._state = services.cluster.state
-        self._answers = services.metadata_cache
+        self._cache = services.metadata_cache
         self._reachable = reachable(self._state, call.listener)
-        self._view = self._answers.view(self._state, self._reachable, call.version)
+        self._view = self._cache.view(self._state, self._reachable, call.version)
         self._call = call
 
     def of(self, topics: list[MetadataResponseTopic]) -> MetadataResponse:
@@ -227,7 +227,7 @@ class _ResponseBuilder:
 
     def topic(self, topic: Topic) -> MetadataResponseTopic:
         """Return the response's entry for a topic that exists."""
-        name, partitions = topic.name, self._answers.partitions(topic, self._state, self._view)
+        name, partitions = topic.name, self._cache.partitions(topic, self._state, self._view)
         return _topic_of(name, topic.wire_id, name in INTERNAL_TOPICS, partitions, self._operations(name))
 
     def _of_id(self, wire_id: bytes) -> MetadataResponseTopic:

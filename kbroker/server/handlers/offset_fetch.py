@@ -219,8 +219,10 @@ def _group(
     group = OffsetFetchResponseGroup(group_id=asked.group_id)
     for topic_id, name, known_as, indexes in wanted:
         error = _topic_error(call, known_as)
-        answers = yield from _partitions(_group_partition_of, known_as or "", indexes, error, fetched)
-        group.topics.append(_group_topic_of(name, topic_id, answers))
+        partition_responses = yield from _partitions(
+            _group_partition_of, known_as or "", indexes, error, fetched
+        )
+        group.topics.append(_group_topic_of(name, topic_id, partition_responses))
     return group
 
 
@@ -241,7 +243,7 @@ def _partitions(
 ) -> Work[list[P]]:
     """Return the response's entries for some partitions of a topic. If there is an `error`, they have no offsets."""
     found, unstable = fetched.offsets, fetched.unstable
-    answers: list[P] = []
+    partition_responses: list[P] = []
     for index in indexes:
         if error:
             offset, code = NOTHING, error
@@ -249,8 +251,8 @@ def _partitions(
             offset, code = NOTHING, ErrorCode.UNSTABLE_OFFSET_COMMIT
         else:
             offset, code = found.get((topic, index), NOTHING), error
-        answers.append(build(index, offset.offset, offset.leader_epoch, offset.metadata, code))
-        if len(answers) % SLICE == 0:
+        partition_responses.append(build(index, offset.offset, offset.leader_epoch, offset.metadata, code))
+        if len(partition_responses) % SLICE == 0:
             yield SLICE
-    yield 1 + len(answers) % SLICE
-    return answers
+    yield 1 + len(partition_responses) % SLICE
+    return partition_responses

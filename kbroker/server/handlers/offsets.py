@@ -77,7 +77,6 @@ class _CommitBuilder:
     """Checks the partitions of one OffsetCommit request, and collects their offsets and their responses."""
 
     __slots__ = (
-        "_answers",
         "_call",
         "_expire_ms",
         "_is_allowed",
@@ -85,6 +84,7 @@ class _CommitBuilder:
         "_metadata_max",
         "_now_ms",
         "_offsets",
+        "_partition_responses",
         "_request",
         "_services",
         "_topic",
@@ -107,7 +107,7 @@ class _CommitBuilder:
         # The current topic, and the responses for its partitions.
         self._topic: Topic | None = None
         self._is_allowed = False
-        self._answers: list[OffsetCommitResponsePartition] = []
+        self._partition_responses: list[OffsetCommitResponsePartition] = []
 
     def begin_topic(self, asked: OffsetCommitRequestTopic) -> None:
         """Look up and authorize the topic whose partitions are added next."""
@@ -115,20 +115,22 @@ class _CommitBuilder:
         key: str | bytes = asked.name if version < TOPIC_IDS_FROM else asked.topic_id
         self._topic = _topic_of(self._services.cluster.state, version, asked)
         self._is_allowed = access is None or key in access.topics or access.allows(Resource.TOPIC, key, True)
-        self._answers = []
-        self._topic_responses.append(_topic_response_of(asked.name, asked.topic_id, self._answers))
+        self._partition_responses = []
+        self._topic_responses.append(
+            _topic_response_of(asked.name, asked.topic_id, self._partition_responses)
+        )
 
     def add_partition(self, asked: OffsetCommitRequestPartition) -> None:
         """Accept or refuse the offset for one partition of the current topic."""
         topic, index, metadata = self._topic, asked.partition_index, asked.committed_metadata or ""
-        answer = _partition_response_of(index)
-        self._answers.append(answer)
+        partition_response = _partition_response_of(index)
+        self._partition_responses.append(partition_response)
         if topic is None or not self._is_allowed or not 0 <= index < len(topic.partitions):
-            answer.error_code = _why_refused(self._call.version, topic, self._is_allowed)
+            partition_response.error_code = _why_refused(self._call.version, topic, self._is_allowed)
             return
-        self._known.append(answer)
+        self._known.append(partition_response)
         if len(metadata) * 2 > self._metadata_max and characters(metadata) > self._metadata_max:
-            answer.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
+            partition_response.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
             return
         # The topic id is always stored, so that a new topic with the same name does not inherit the offset.
         epoch = asked.committed_leader_epoch
@@ -184,8 +186,8 @@ def _commit_response(
     if error is not ErrorCode.NONE:
         if error is ErrorCode.GROUP_ID_NOT_FOUND and version < GROUP_NOT_FOUND_FROM:
             error = ErrorCode.ILLEGAL_GENERATION
-        for answer in known:
-            answer.error_code = error
+        for partition_response in known:
+            partition_response.error_code = error
     return response
 
 
@@ -207,16 +209,16 @@ def handle_offset_delete(
         topic = services.cluster.state.topics.get(asked.name)
         allowed = call.allows(Resource.TOPIC, asked.name)
         count = len(topic.partitions) if topic is not None and allowed else 0
-        answers: list[OffsetDeleteResponsePartition] = []
-        response.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=answers))
+        partition_responses: list[OffsetDeleteResponsePartition] = []
+        response.topics.append(OffsetDeleteResponseTopic(name=asked.name, partitions=partition_responses))
         for each in asked.partitions:
-            answer = OffsetDeleteResponsePartition(partition_index=each.partition_index)
-            answers.append(answer)
+            partition_response = OffsetDeleteResponsePartition(partition_index=each.partition_index)
+            partition_responses.append(partition_response)
             if 0 <= each.partition_index < count:
-                known.append(answer)
+                known.append(partition_response)
                 partitions.append((asked.name, each.partition_index))
             else:
-                answer.error_code = _why_refused(0, topic, allowed)
+                partition_response.error_code = _why_refused(0, topic, allowed)
             yield 1
         yield 1
     ended: Awaited[DeleteOffsetsResult] = Awaited()
@@ -224,7 +226,7 @@ def handle_offset_delete(
     yield from ended
     if ended.value.error is not ErrorCode.NONE:
         return OffsetDeleteResponse(error_code=ended.value.error)
-    for answer, error in zip(known, ended.value.partitions, strict=True):
-        answer.error_code = error
+    for partition_response, error in zip(known, ended.value.partitions, strict=True):
+        partition_response.error_code = error
         yield 1
     return response

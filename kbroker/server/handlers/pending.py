@@ -26,9 +26,9 @@ class PendingResponse(Generic[R]):
         self._response: R | None = None
         self._slot: Slot | None = None
 
-    def __call__(self, answer: Any) -> None:
-        """Build the response from `answer`, and fill the slot if `outcome` has returned one."""
-        response = self._respond(answer, self._version)
+    def __call__(self, result: Any) -> None:
+        """Build the response from `result`, and fill the slot if `outcome` has returned one."""
+        response = self._respond(result, self._version)
         slot, self._slot = self._slot, None
         if slot is None:
             # Either `outcome` has not been called yet and will return this response, or the connection has closed.

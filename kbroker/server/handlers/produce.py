@@ -60,7 +60,7 @@ from kbroker.server.call import DECODED_TIMES, NO_RESPONSE, Call
 from kbroker.server.handlers.admitted import disk_is_behind, until_granted
 from kbroker.server.handlers.leader_hints import LeaderHints
 from kbroker.server.handlers.produce_permits import ProducePermits
-from kbroker.server.large_requests import Answer, Filler
+from kbroker.server.large_requests import Filler, HandlerResult
 from kbroker.server.recent_uses import WRITTEN_TOPIC
 from kbroker.server.services import Services
 from kbroker.storage.pacing.admission import Admission
@@ -87,7 +87,7 @@ _accepted: Final = compile_builder(
 
 def handle_produce(
     services: Services, call: Call, request: ProduceRequest
-) -> Answer | Steps[Answer | Filler]:
+) -> HandlerResult | Steps[HandlerResult | Filler]:
     """Produce: v3-13 (0-2 are advertised, as Kafka 4 does, and closed).
 
     Batches are appended in request order. acks=1 responds once they are in the leader's file, and acks=-1 once every
@@ -273,20 +273,20 @@ class Produce:
         # The deadline for waits before an append. It is 0 until the first wait for the disk or for decompression.
         self._congestion_deadline = 0.0
 
-    def serve(self) -> Answer | Steps[Answer | Filler]:
+    def serve(self) -> HandlerResult | Steps[HandlerResult | Filler]:
         """Append the batches, and return the handler's result, or a generator if the request must yield first."""
         self._count_for_quota()
         self._step()
-        return self._answer() if self._done == len(self.batches) else self._serve_rest()
+        return self._result() if self._done == len(self.batches) else self._serve_rest()
 
-    def _serve_rest(self) -> Steps[Answer | Filler]:
+    def _serve_rest(self) -> Steps[HandlerResult | Filler]:
         yield from self._append_rest()
         if self._context.encoder is not None and self._done_before_pause and self.acks != ACKS_NONE:
             # Return a callback, because a pre-encoded response must be put into the connection's own response slot.
-            return self._answer_in
-        return self._answer()
+            return self._respond_in
+        return self._result()
 
-    def serve_large(self, listing: Work[None]) -> Steps[Answer | Filler]:
+    def serve_large(self, listing: Work[None]) -> Steps[HandlerResult | Filler]:
         """Serve a request with so many batches that even listing them, waiting for them and responding must yield.
 
         `listing` is the generator that fills `topics` and `batches`.
@@ -298,7 +298,7 @@ class Produce:
         self._count_for_quota()
         yield from self._append_rest()
         if self.acks == ACKS_NONE:
-            return self._answer()
+            return self._result()
         durable = self._durable = Awaited()
         deadline = self._begin_waits()
         for number in range(len(self.batches)):
@@ -326,7 +326,7 @@ class Produce:
             if self._slow is not None:
                 yield from self._append_slowly(self.batches[self._done], self._slow)
             elif permits is not None and permits.is_waiting:
-                yield from permits.answered
+                yield from permits.decided
             else:
                 yield PAUSE
                 self._step_bytes, self._done_before_pause = 0, self._done
@@ -558,10 +558,10 @@ class Produce:
         refused.log_decompression_refusal(error, self._call.client_id)
         batch.records = _EMPTY
         self._done += 1
-        answer = self.fail(batch, error.code)
-        answer.error_message = error.message
+        failure = self.fail(batch, error.code)
+        failure.error_message = error.message
         if isinstance(error, RecordsRejected):
-            answer.record_errors = [
+            failure.record_errors = [
                 BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message=why)
                 for index, why in error.record_errors
             ]
@@ -574,7 +574,7 @@ class Produce:
 
     # -- the response
 
-    def _answer(self) -> Answer:
+    def _result(self) -> HandlerResult:
         """Return NO_RESPONSE for acks=0, the response if all batches failed, or else a slot that is filled later."""
         if self.acks == ACKS_NONE:
             for batch in self.batches:
@@ -586,10 +586,10 @@ class Produce:
         if self._failures == len(self.batches):
             return run_now(self._response())
         slot = Slot()
-        self._answer_in(slot)
+        self._respond_in(slot)
         return slot
 
-    def _answer_in(self, slot: Slot) -> None:
+    def _respond_in(self, slot: Slot) -> None:
         self._slot = slot
         deadline = self._begin_waits()
         for number in range(len(self.batches)):
@@ -630,9 +630,9 @@ class Produce:
         """Build the response as a message object, which unlike the fast path's encoding supports errors and throttling."""
         response, first = ProduceResponse(responses=[]), 0
         for topic in self.topics:
-            answers: list[PartitionProduceResponse] = []
+            partition_responses: list[PartitionProduceResponse] = []
             for batch in self.batches[first : first + topic.count]:
-                answers.append(
+                partition_responses.append(
                     batch.failure
                     or _accepted(
                         batch.index, batch.appended.base, batch.appended.append_time_ms, batch.log_start
@@ -641,9 +641,9 @@ class Produce:
                 yield 1
             first += topic.count
             response.responses.append(
-                TopicProduceResponse(name=topic.key, partition_responses=answers)
+                TopicProduceResponse(name=topic.key, partition_responses=partition_responses)
                 if isinstance(topic.key, str)
-                else TopicProduceResponse(topic_id=topic.key, partition_responses=answers)
+                else TopicProduceResponse(topic_id=topic.key, partition_responses=partition_responses)
             )
             yield 1
         if self._failures:

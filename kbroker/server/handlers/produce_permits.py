@@ -35,12 +35,12 @@ class ProducePermits:
         self._wanted: dict[Partition, None] = {}
         self._granted: Granted = {}
         self._is_asked = False
-        self.answered: Awaited[None] = Awaited()  # completes when the latest `ask` has its result
+        self.decided: Awaited[None] = Awaited()  # completes when the latest `ask` has its result
 
     @property
     def is_waiting(self) -> bool:
         """Whether the answer to the last `ask` is still to come."""
-        return self._is_asked and not self.answered.ended
+        return self._is_asked and not self.decided.ended
 
     def want(self, partition: Partition | None, records: memoryview) -> None:
         """Record that a batch needs a permit, if it is transactional. `partition` is None if it was rejected."""
@@ -60,22 +60,22 @@ class ProducePermits:
         """
         wanted, self._wanted = list(self._wanted), {}
         if self._is_asked:
-            self.answered = Awaited()
+            self.decided = Awaited()
         self._is_asked = True
         if self._applicant is not None and not self._call.holds(
             Operation.WRITE, Resource.TRANSACTIONAL_ID, self._transactional_id, report=True
         ):
-            self.answered(None)
+            self.decided(None)
             raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
         if self._applicant is None or not wanted:
-            self.answered(None)
+            self.decided(None)
         else:
-            services.transactions.permits.ask(self._applicant, wanted, self._answered)
-        return self.answered.ended
+            services.transactions.permits.ask(self._applicant, wanted, self._on_decision)
+        return self.decided.ended
 
-    def _answered(self, granted: Granted) -> None:
+    def _on_decision(self, granted: Granted) -> None:
         self._granted |= granted
-        self.answered(None)
+        self.decided(None)
 
     def of(self, partition: Partition, records: memoryview) -> Permit | None:
         """Return a batch's permit, or None for a non-transactional batch. Raises KafkaError if it was denied."""

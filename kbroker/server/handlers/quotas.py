@@ -129,10 +129,10 @@ def handle_alter_client_quotas(
         entities.append(_entity(entry))
         yield 1 + len(entry.entity)
     times = yield from counted(entities)
-    answers: dict[QuotaEntity, AlterClientQuotasResponseEntryData] = {}
+    entry_responses: dict[QuotaEntity, AlterClientQuotasResponseEntryData] = {}
     changes: list[QuotaChange] = []
     for entity, entry in zip(entities, request.entries, strict=True):
-        answer = answers[entity] = _answer(entity)
+        entry_response = entry_responses[entity] = _entry_response_of(entity)
         try:
             if len(times) > ENTITIES_MAX:
                 raise KafkaError(
@@ -142,14 +142,14 @@ def handle_alter_client_quotas(
                 raise KafkaError(ErrorCode.INVALID_REQUEST, "An entity may appear only once in a request.")
             changes.append(QuotaChange(entity, _values(entity, entry.ops)))
         except KafkaError as error:
-            _refuse(answer, error)
+            _refuse(entry_response, error)
         yield 1 + len(entry.ops)
     for some in () if request.validate_only else slices(changes):
         refused = yield from outcome_of(services, AlterQuotas(some))
         for change in () if refused is None else some:
-            _refuse(answers[change.entity], refused)
+            _refuse(entry_responses[change.entity], refused)
         yield len(some)
-    return AlterClientQuotasResponse(entries=list(answers.values()))
+    return AlterClientQuotasResponse(entries=list(entry_responses.values()))
 
 
 def _entity(entry: AlterClientQuotasEntryData) -> QuotaEntity:
@@ -157,14 +157,14 @@ def _entity(entry: AlterClientQuotasEntryData) -> QuotaEntity:
     return tuple(sorted({each.entity_type: each.entity_name for each in entry.entity}.items()))
 
 
-def _answer(entity: QuotaEntity) -> AlterClientQuotasResponseEntryData:
+def _entry_response_of(entity: QuotaEntity) -> AlterClientQuotasResponseEntryData:
     return AlterClientQuotasResponseEntryData(
         error_message=None, entity=[EntityData(entity_type=type, entity_name=name) for type, name in entity]
     )
 
 
-def _refuse(answer: AlterClientQuotasResponseEntryData, error: KafkaError) -> None:
-    answer.error_code, answer.error_message = error.code, reason(error)
+def _refuse(entry_response: AlterClientQuotasResponseEntryData, error: KafkaError) -> None:
+    entry_response.error_code, entry_response.error_message = error.code, reason(error)
 
 
 def _values(entity: QuotaEntity, ops: Sequence[OpData]) -> dict[str, float | None]:

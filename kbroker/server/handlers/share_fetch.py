@@ -145,7 +145,6 @@ class _ShareFetch:
     """
 
     __slots__ = (
-        "_answers",
         "_call",
         "_deliveries",
         "_exact",
@@ -157,6 +156,7 @@ class _ShareFetch:
         "_max_records",
         "_meter",
         "_min_bytes",
+        "_partition_responses",
         "_services",
         "_session",
         "_step",
@@ -176,7 +176,7 @@ class _ShareFetch:
         self._min_bytes = min(request.min_bytes, self._max_bytes)
         self._max_records = request.max_records
         self._exact = request.share_acquire_mode == RECORD_LIMIT
-        self._answers: dict[ShareKey, SharePartitionData] = {}
+        self._partition_responses: dict[ShareKey, SharePartitionData] = {}
         self._deliveries: list[tuple[SharePartition, Delivery]] = []
         # Whether any partition has an error.
         self._failed = False
@@ -197,15 +197,18 @@ class _ShareFetch:
         self.slot = Slot()
         if request.share_session_epoch == INITIAL_EPOCH:
             for key in session.entries:
-                self._answer_for(key)
+                self._response_for(key)
 
     def acknowledged(self, outcomes: Outcomes) -> None:
         """Put the outcomes of the acknowledgements into the response."""
         for key, error in outcomes.items():
-            answer = self._answer_for(key)
+            partition_response = self._response_for(key)
             if error is not None:
                 self._failed = True
-                answer.acknowledge_error_code, answer.acknowledge_error_message = error.code, error.message
+                partition_response.acknowledge_error_code, partition_response.acknowledge_error_message = (
+                    error.code,
+                    error.message,
+                )
         self._one_less()
 
     # -- reading
@@ -214,7 +217,7 @@ class _ShareFetch:
         """Register as the session's waiting request, and try to acquire records."""
         self._session.set_waiting(self)
         if self._max_records <= 0 or not self._session.entries:
-            return self.answer_now()
+            return self.respond_now()
         try:
             self.look()
         except BaseException:
@@ -360,7 +363,7 @@ class _ShareFetch:
         self._note_unavailable(entry)
         if self._step.is_over:
             self._refuse(entry.key, ErrorCode.KAFKA_STORAGE_ERROR)
-            self._answer_for(entry.key).error_message = DAMAGE_MESSAGE
+            self._response_for(entry.key).error_message = DAMAGE_MESSAGE
         elif entry.share is not None:
             entry.share.watch(entry)
 
@@ -380,7 +383,7 @@ class _ShareFetch:
             raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
         return entry.serving(self._services.shares)
 
-    def answer_now(self) -> None:
+    def respond_now(self) -> None:
         """End the read without records, because the session has ended or the next request needs it."""
         self._end_read()
 
@@ -440,9 +443,9 @@ class _ShareFetch:
         self._one_less()
 
     def _deliver(self, share: SharePartition, delivery: Delivery) -> None:
-        answer = self._answer_for(share.key)
-        answer.records = delivery.region
-        answer.acquired_records = [
+        partition_response = self._response_for(share.key)
+        partition_response.records = delivery.region
+        partition_response.acquired_records = [
             AcquiredRecords(first_offset=first, last_offset=last, delivery_count=deliveries)
             for first, last, deliveries in delivery.acquired
         ]
@@ -450,23 +453,23 @@ class _ShareFetch:
 
     def _refuse(self, key: ShareKey, error: ErrorCode) -> None:
         self._failed = True
-        self._answer_for(key).error_code = error
+        self._response_for(key).error_code = error
 
-    def _answer_for(self, key: ShareKey) -> SharePartitionData:
-        answer = self._answers.get(key)
-        if answer is None:
-            answer = self._answers[key] = SharePartitionData(
+    def _response_for(self, key: ShareKey) -> SharePartitionData:
+        partition_response = self._partition_responses.get(key)
+        if partition_response is None:
+            partition_response = self._partition_responses[key] = SharePartitionData(
                 partition_index=key.partition, current_leader=NO_LEADER, records=b""
             )
-        return answer
+        return partition_response
 
     def _one_less(self) -> None:
         self._left -= 1
         if self._left:
             return
         topics: dict[bytes, list[SharePartitionData]] = {}
-        for key, answer in self._answers.items():
-            topics.setdefault(key.topic_id, []).append(answer)
+        for key, partition_response in self._partition_responses.items():
+            topics.setdefault(key.topic_id, []).append(partition_response)
         config = self._services.groups.config_of(self._session.member.group_id)
         response = ShareFetchResponse(
             acquisition_lock_timeout_ms=config.share_record_lock_duration_ms,

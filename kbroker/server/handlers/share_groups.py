@@ -97,9 +97,9 @@ def _subscribe(
     except KafkaError as error:
         result = ShareHeartbeatResult(error.code, error.message)
     else:
-        answered: Awaited[ShareHeartbeatResult] = Awaited()
-        services.groups.handle(group_id, beat._replace(to=answered), SHARE)
-        result = yield from answered
+        responded: Awaited[ShareHeartbeatResult] = Awaited()
+        services.groups.handle(group_id, beat._replace(to=responded), SHARE)
+        result = yield from responded
     if result.error in _LOGGED and beat.epoch == JOIN_EPOCH:
         cure = f"{shortened(result.message)}"
         if result.error is ErrorCode.GROUP_ID_NOT_FOUND:

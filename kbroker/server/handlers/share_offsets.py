@@ -25,7 +25,7 @@ from kbroker.server.handlers.share_groups import share_group
 from kbroker.server.handlers.shared import named_too_often, shortened, shown_topics
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
-from kbroker.share.methods import Action, StateAnswer, StateRequest
+from kbroker.share.methods import Action, StateRequest, StateResponse
 from kbroker.share.stored import NO_START, ShareKey, StoredState
 
 # The cost of one request to a share coordinator, in the scheduler's work items.
@@ -84,13 +84,15 @@ def describe_starts(
         if allowed and (shape := catalog.get(name)) is not None:
             topic.topic_id = shape.id
         for index in indexes:
-            topic.partitions.append(answer := _Described(partition_index=index, start_offset=NO_START))
+            topic.partitions.append(
+                partition_response := _Described(partition_index=index, start_offset=NO_START)
+            )
             if not allowed:
-                answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                partition_response.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             elif (first_start := listing.first_start(topic.topic_id, index)) is not None:
                 # `_fill` replaces this value if the partition has a stored state.
-                answer.start_offset = first_start
-                stored.append((ShareKey(asked.group_id, topic.topic_id, index), answer))
+                partition_response.start_offset = first_start
+                stored.append((ShareKey(asked.group_id, topic.topic_id, index), partition_response))
             yield 1
         yield 1
     for some in slices(stored):
@@ -117,13 +119,15 @@ def _fill(services: Services, stored: list[tuple[ShareKey, _Described]]) -> Step
     ends: Awaited[dict[ShareKey, int]] = Awaited()
     services.shares.ask_ends(keys, ends)
     yield from ends
-    for key, answer in stored:
-        answer.error_code = error = states[key].error
-        state = states[key].state or StoredState(0, -1, NO_START if error else answer.start_offset, [])
-        answer.start_offset = state.start
+    for key, partition_response in stored:
+        partition_response.error_code = error = states[key].error
+        state = states[key].state or StoredState(
+            0, -1, NO_START if error else partition_response.start_offset, []
+        )
+        partition_response.start_offset = state.start
         if state.start != NO_START:
-            answer.leader_epoch = max(state.leader_epoch, 0)
-            answer.lag = state.lag(ends.value[key]) if key in ends.value else -1
+            partition_response.leader_epoch = max(state.leader_epoch, 0)
+            partition_response.lag = state.lag(ends.value[key]) if key in ends.value else -1
 
 
 def handle_alter_share_group_offsets(
@@ -137,25 +141,27 @@ def handle_alter_share_group_offsets(
     """
     response = m.AlterShareGroupOffsetsResponse()
     resets: dict[ShareKey, StateRequest] = {}
-    answers: list[tuple[ShareKey, m.AlterShareGroupOffsetsResponsePartition]] = []
+    partition_responses: list[tuple[ShareKey, m.AlterShareGroupOffsetsResponsePartition]] = []
     added: dict[bytes, set[int]] = {}
     for asked in request.topics:
         response.responses.append(topic := m.AlterShareGroupOffsetsResponseTopic(topic_name=asked.topic_name))
         allowed = call.allows(Resource.TOPIC, asked.topic_name)
         shape = services.groups.env.topics.get(asked.topic_name) if allowed else None
         for each in asked.partitions:
-            answer = m.AlterShareGroupOffsetsResponsePartition(partition_index=each.partition_index)
-            topic.partitions.append(answer)
+            partition_response = m.AlterShareGroupOffsetsResponsePartition(
+                partition_index=each.partition_index
+            )
+            topic.partitions.append(partition_response)
             if not allowed:
-                answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                partition_response.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             elif shape is None or not 0 <= each.partition_index < shape.partitions:
-                answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                partition_response.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             else:
                 topic.topic_id = shape.id
                 key = ShareKey(request.group_id, shape.id, each.partition_index)
                 start = 0 if each.start_offset < NO_START else each.start_offset
                 resets[key] = StateRequest(Action.RESET, key, start=start)
-                answers.append((key, answer))
+                partition_responses.append((key, partition_response))
                 added.setdefault(shape.id, set()).add(key.partition)
             yield 1
         yield 1
@@ -166,8 +172,8 @@ def handle_alter_share_group_offsets(
             outcomes = yield from _ask_all(services, list(resets.values()))
     except KafkaError as error:
         return m.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=shortened(error.message))
-    for key, answer in answers:
-        answer.error_code = outcomes[key].error
+    for key, partition_response in partition_responses:
+        partition_response.error_code = outcomes[key].error
     return response
 
 
@@ -180,15 +186,15 @@ def handle_delete_share_group_offsets(
     """
     response = m.DeleteShareGroupOffsetsResponse()
     for name in dict.fromkeys(topic.topic_name for topic in request.topics):
-        response.responses.append(answer := m.DeleteShareGroupOffsetsResponseTopic(topic_name=name))
+        response.responses.append(topic_response := m.DeleteShareGroupOffsetsResponseTopic(topic_name=name))
         if not call.allows(Resource.TOPIC, name):
-            answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            topic_response.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
         elif (shape := services.groups.env.topics.get(name)) is None:
-            answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            topic_response.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         else:
-            answer.topic_id = shape.id
+            topic_response.topic_id = shape.id
         yield 1
-    wanted = [answer for answer in response.responses if not answer.error_code]
+    wanted = [topic_response for topic_response in response.responses if not topic_response.error_code]
     try:
         with services.shares.changing(request.group_id):
             errors = yield from _delete_states(
@@ -198,10 +204,10 @@ def handle_delete_share_group_offsets(
         return m.DeleteShareGroupOffsetsResponse(
             error_code=error.code, error_message=shortened(error.message)
         )
-    for answer in wanted:
-        answer.error_code = errors.get(answer.topic_id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        if answer.topic_id not in errors:
-            answer.error_message = "The group has no offsets for this topic."
+    for topic_response in wanted:
+        topic_response.error_code = errors.get(topic_response.topic_id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        if topic_response.topic_id not in errors:
+            topic_response.error_message = "The group has no offsets for this topic."
     return response
 
 
@@ -243,28 +249,28 @@ def _change(services: Services, call: Call, group_id: str, change: ChangePartiti
     return changed.value.partitions
 
 
-def _ask_all(services: Services, requests: list[StateRequest]) -> Steps[dict[ShareKey, StateAnswer]]:
+def _ask_all(services: Services, requests: list[StateRequest]) -> Steps[dict[ShareKey, StateResponse]]:
     """Send requests to the share coordinators, one slice after the other."""
-    answers: dict[ShareKey, StateAnswer] = {}
+    responses: dict[ShareKey, StateResponse] = {}
     for some in slices(requests, REQUEST_ITEMS):
         left = {request.key for request in some}
         ended: Awaited[None] = Awaited()
         for request in some:
-            services.shares.states.ask(request, partial(_answered, answers, left, ended, request.key))
+            services.shares.states.ask(request, partial(_on_response, responses, left, ended, request.key))
         yield from ended
         services.shares.tell_changed([request.key for request in some if request.action is not Action.READ])
         yield REQUEST_ITEMS * len(some)
-    return answers
+    return responses
 
 
-def _answered(
-    answers: dict[ShareKey, StateAnswer],
+def _on_response(
+    responses: dict[ShareKey, StateResponse],
     left: set[ShareKey],
     ended: Awaited[None],
     key: ShareKey,
-    answer: StateAnswer,
+    response: StateResponse,
 ) -> None:
-    answers[key] = answer
+    responses[key] = response
     left.discard(key)
     if not left:
         ended(None)

@@ -81,7 +81,7 @@ class _Page:
     def __init__(self, services: Services, call: Call, limit: int) -> None:
         self.response = DescribeTopicPartitionsResponse()
         self._state = services.cluster.state
-        self._answers = services.metadata_cache
+        self._cache = services.metadata_cache
         self._view = services.metadata_cache.view(
             self._state, reachable(self._state, call.listener), METADATA_NEWEST
         )
@@ -110,7 +110,7 @@ class _Page:
         return True
 
     def _described(self, topic: Topic, begin: int, end: int) -> DescribeTopicPartitionsResponseTopic:
-        partitions = self._answers.partitions(topic, self._state, self._view)
+        partitions = self._cache.partitions(topic, self._state, self._view)
         return DescribeTopicPartitionsResponseTopic(
             name=topic.name,
             topic_id=topic.id.bytes,

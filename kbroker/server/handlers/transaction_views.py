@@ -46,24 +46,28 @@ def handle_describe_producers(
         for index in asked.partition_indexes:
             if (asked.name, index) not in seen:
                 seen.add((asked.name, index))
-                topic.partitions.append(answer := PartitionResponse(partition_index=index))
+                topic.partitions.append(partition_response := PartitionResponse(partition_index=index))
                 if allowed:
-                    yield from _add_producers(services, asked.name, answer)
+                    yield from _add_producers(services, asked.name, partition_response)
                 else:
-                    answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+                    partition_response.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             yield 1
         yield 1
     return response
 
 
-def _add_producers(services: Services, topic: str, answer: PartitionResponse) -> Work[None]:
+def _add_producers(services: Services, topic: str, partition_response: PartitionResponse) -> Work[None]:
     try:
-        producers = services.partitions.hosted(topic, answer.partition_index).log.producers.producers
+        producers = services.partitions.hosted(
+            topic, partition_response.partition_index
+        ).log.producers.producers
     except (KafkaError, OSError) as error:
-        answer.error_code = error.code if isinstance(error, KafkaError) else ErrorCode.KAFKA_STORAGE_ERROR
+        partition_response.error_code = (
+            error.code if isinstance(error, KafkaError) else ErrorCode.KAFKA_STORAGE_ERROR
+        )
         return
     for producer_id, known in list(producers.items()):
-        answer.active_producers.append(
+        partition_response.active_producers.append(
             ProducerState(
                 producer_id=producer_id,
                 producer_epoch=known.epoch,

@@ -75,8 +75,8 @@ def handle_add_partitions_to_txn(
     response = AddPartitionsToTxnResponse(results_by_topic_v3_and_below=plan.topics)
     yield from plan.check()
 
-    def respond(answer: machine.Answer, version: int) -> AddPartitionsToTxnResponse:
-        plan.fill(answer)
+    def respond(result: machine.TransactionResponse, version: int) -> AddPartitionsToTxnResponse:
+        plan.fill(result)
         return response
 
     to = PendingResponse(respond, call.version)
@@ -112,7 +112,7 @@ class _AddPlan:
     def carry_out(self) -> Steps[None]:
         """Validate the partitions, submit them to the coordinator, and wait to fill in the results."""
         yield from self.check()
-        ended: Awaited[machine.Answer] = Awaited()
+        ended: Awaited[machine.TransactionResponse] = Awaited()
         self.submit(ended)
         yield from ended
         self.fill(ended.value)
@@ -142,23 +142,23 @@ class _AddPlan:
         allowed = topic.name not in INTERNAL_TOPICS and self._call.allows(Resource.TOPIC, topic.name)
         return ErrorCode.NONE if allowed else ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
-    def submit(self, to: Callable[[machine.Answer], None]) -> None:
+    def submit(self, to: Callable[[machine.TransactionResponse], None]) -> None:
         """Submit the partitions to the coordinator if all are valid, and call `to` with the result."""
         asked = self._asked
         # Reject internal topics other than `__consumer_offsets`. No marker can be written to them, so the transaction
         # would never end.
         if not self._all_valid or any(tp.topic in _NO_MARKERS for tp, _ in self._valid):
-            return to(machine.Answer(ErrorCode.OPERATION_NOT_ATTEMPTED))
+            return to(machine.TransactionResponse(ErrorCode.OPERATION_NOT_ATTEMPTED))
         partitions = frozenset([tp for tp, _ in self._valid])
         raises_epoch = self._call.version >= FOR_BROKERS_FROM
         add = Add(asked.producer_id, asked.producer_epoch, partitions, raises_epoch, asked.verify_only)
         self._services.transactions.handle(asked.transactional_id, add, to)
 
-    def fill(self, answer: machine.Answer) -> None:
+    def fill(self, decided: machine.TransactionResponse) -> None:
         """Put the coordinator's answer into the results."""
-        error = known_error(answer.error, self._call.version)
+        error = known_error(decided.error, self._call.version)
         for tp, result in self._valid:
-            result.partition_error_code = ErrorCode.TRANSACTION_ABORTABLE if tp in answer.missing else error
+            result.partition_error_code = ErrorCode.TRANSACTION_ABORTABLE if tp in decided.missing else error
 
 
 def handle_add_offsets_to_txn(
@@ -180,8 +180,8 @@ def handle_add_offsets_to_txn(
     return to.outcome()
 
 
-def _offsets_added(answer: machine.Answer, version: int) -> AddOffsetsToTxnResponse:
-    return AddOffsetsToTxnResponse(error_code=known_error(answer.error, version))
+def _offsets_added(result: machine.TransactionResponse, version: int) -> AddOffsetsToTxnResponse:
+    return AddOffsetsToTxnResponse(error_code=known_error(result.error, version))
 
 
 def handle_end_txn(services: Services, call: Call, request: EndTxnRequest) -> EndTxnResponse | Slot:
@@ -201,9 +201,9 @@ def handle_end_txn(services: Services, call: Call, request: EndTxnRequest) -> En
     return to.outcome()
 
 
-def _ended(answer: machine.Answer, version: int) -> EndTxnResponse:
+def _ended(result: machine.TransactionResponse, version: int) -> EndTxnResponse:
     return EndTxnResponse(
-        error_code=known_error(answer.error, version),
-        producer_id=answer.producer_id,
-        producer_epoch=answer.epoch,
+        error_code=known_error(result.error, version),
+        producer_id=result.producer_id,
+        producer_epoch=result.epoch,
     )

@@ -77,22 +77,24 @@ class _Plan:
                 refusal = ErrorCode.TOPIC_AUTHORIZATION_FAILED
             else:
                 refusal = ErrorCode.NONE
-            answers = TxnOffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id)
-            self._response.topics.append(answers)
+            topic_response = TxnOffsetCommitResponseTopic(name=asked.name, topic_id=asked.topic_id)
+            self._response.topics.append(topic_response)
             for each in asked.partitions:
                 index, metadata = each.partition_index, each.committed_metadata or ""
-                answers.partitions.append(answer := TxnOffsetCommitResponsePartition(partition_index=index))
+                topic_response.partitions.append(
+                    partition_response := TxnOffsetCommitResponsePartition(partition_index=index)
+                )
                 if refusal:
-                    answer.error_code = refusal
+                    partition_response.error_code = refusal
                 elif topic is None or not 0 <= index < len(topic.partitions):
-                    answer.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                    partition_response.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
                 elif characters(metadata) > metadata_max:
-                    answer.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
+                    partition_response.error_code = ErrorCode.OFFSET_METADATA_TOO_LARGE
                 else:
                     position = each.committed_offset, each.committed_leader_epoch
                     offset = Offset(*position, metadata, now_ms, KEPT_AS_USUAL, topic.id.bytes)
                     self._offsets.append((topic.name, index, offset))
-                    self._valid.append(answer)
+                    self._valid.append(partition_response)
                 yield 1
             yield 1
 
@@ -127,8 +129,8 @@ class _Plan:
         """Return the response with the outcome of the valid offsets."""
         if result.error:
             error = _known_error(result.error, version)
-            for answer in self._valid:
-                answer.error_code = error
+            for partition_response in self._valid:
+                partition_response.error_code = error
         return self._response
 
 

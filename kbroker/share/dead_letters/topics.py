@@ -17,7 +17,7 @@ from kbroker.protocol.records import Record, RecordBatch, build_batch, recompres
 from kbroker.replication.append_waiters import COMMITTED
 from kbroker.replication.replicas import Replicas
 from kbroker.share.dead_letters.letters import Obstacle, Reason, find_topic
-from kbroker.share.methods import APPEND_LETTERS, AppendAnswer, AppendRequest, CreateTopic
+from kbroker.share.methods import APPEND_LETTERS, AppendRequest, AppendResponse, CreateTopic
 
 # Dead letters that are not committed within this time are sent again.
 COMMIT_MS = 5000
@@ -117,30 +117,30 @@ class LetterTopics:
                 Reason.UNAVAILABLE, f"{partition_name} has no leader. Check `kbroker cluster status`"
             )
         request = AppendRequest(topic.id.bytes, index, batch)
-        answer: AppendAnswer | None = yield lambda resume: self._calls.call(
+        response: AppendResponse | None = yield lambda resume: self._calls.call(
             view.leader, APPEND_LETTERS, request, lambda told: resume(told, None)
         )
-        if answer is None:
+        if response is None:
             why = f"broker {view.leader}, the leader of {partition_name}, is not responding. Check `kbroker cluster status`"
             raise Obstacle(Reason.UNAVAILABLE, why)
-        if fix := _REFUSALS.get(answer.error):
+        if fix := _REFUSALS.get(response.error):
             raise Obstacle(
-                Reason.REFUSED, f"{partition_name} rejected the dead letter ({answer.message}). {fix}"
+                Reason.REFUSED, f"{partition_name} rejected the dead letter ({response.message}). {fix}"
             )
-        if answer.error:
-            why = f"{partition_name} is not accepting writes ({answer.error.name}). Check `kbroker cluster status`"
+        if response.error:
+            why = f"{partition_name} is not accepting writes ({response.error.name}). Check `kbroker cluster status`"
             raise Obstacle(Reason.UNAVAILABLE, why)
 
     # -- Methods that run on the leader of a dead-letter topic's partition
 
-    def append(self, request: AppendRequest, answer: Callable[[AppendAnswer], None]) -> None:
+    def append(self, request: AppendRequest, respond: Callable[[AppendResponse], None]) -> None:
         """Validate and append a batch as if a producer had sent it, and respond once it is committed."""
 
         def ended(error: BaseException | None) -> None:
             if isinstance(error, KafkaError):
-                answer(AppendAnswer(error.code, error.message or ""))
+                respond(AppendResponse(error.code, error.message or ""))
             else:
-                answer(AppendAnswer(ErrorCode.NONE if error is None else ErrorCode.UNKNOWN_SERVER_ERROR))
+                respond(AppendResponse(ErrorCode.NONE if error is None else ErrorCode.UNKNOWN_SERVER_ERROR))
 
         Job(self._append(request), self._queue, ended, expected=(KafkaError,)).start()
 

@@ -56,7 +56,7 @@ class Failed(msgspec.Struct, frozen=True, tag="failed"):
     uncleanable: bool
 
 
-_ANSWER = msgspec.json.Decoder(Written | Cleaned | Finished | Failed)
+_RESPONSE_DECODER = msgspec.json.Decoder(Written | Cleaned | Finished | Failed)
 
 
 class ProcessRound:
@@ -87,16 +87,16 @@ class ProcessRound:
             if self._stopped:
                 raise Stopped
             raise OSError(f"the compaction process exited with status {status}")
-        answer = _ANSWER.decode(line)
-        self._is_paused = isinstance(answer, Written)
-        if isinstance(answer, Written | Cleaned):
-            return answer
+        response = _RESPONSE_DECODER.decode(line)
+        self._is_paused = isinstance(response, Written)
+        if isinstance(response, Written | Cleaned):
+            return response
         self._reap(process)
-        if isinstance(answer, Finished):
-            return answer
-        if answer.uncleanable:
-            raise Uncleanable(answer.why)
-        raise OSError(answer.errno, answer.why)
+        if isinstance(response, Finished):
+            return response
+        if response.uncleanable:
+            raise Uncleanable(response.why)
+        raise OSError(response.errno, response.why)
 
     def stop(self) -> None:
         self._stopped = True
@@ -188,13 +188,13 @@ def main() -> None:
     try:
         disk = RealDisk(ownership=kept_by_root(task.job.folder))
         for outcome in clean(disk, task.job, pacer.count_bytes):
-            _write_answer(outcome)
+            _write_response(outcome)
             if isinstance(outcome, Written):
                 go_on.acquire()
     except Uncleanable as error:
-        _write_answer(Failed(str(error), 0, True))
+        _write_response(Failed(str(error), 0, True))
     except OSError as error:
-        _write_answer(Failed(error.strerror or str(error), error.errno or 0, False))
+        _write_response(Failed(error.strerror or str(error), error.errno or 0, False))
 
 
 def _read_line() -> bytes:
@@ -211,9 +211,9 @@ def _read_line() -> bytes:
     return bytes(line)
 
 
-def _write_answer(answer: Outcome | Failed) -> None:
+def _write_response(response: Outcome | Failed) -> None:
     try:
-        sys.stdout.buffer.write(msgspec.json.encode(answer) + b"\n")
+        sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
         sys.stdout.buffer.flush()
     except BrokenPipeError:
         # Exit, because the broker is gone. `_end_with_the_broker` has not noticed that yet.

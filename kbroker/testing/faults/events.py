@@ -15,7 +15,7 @@ from kbroker.groups.streams.group import StreamsGroup
 from kbroker.net.loop import result_of
 from kbroker.server.services import Services
 from kbroker.testing.faults.rules import suggestion
-from kbroker.transactions.machine import Answer, Init
+from kbroker.transactions.machine import Init, TransactionResponse
 
 # The client id and instance id of the temporary member that triggers a rebalance.
 VISITOR = "kbroker.testing"
@@ -104,12 +104,12 @@ async def fence_producer(services: Services, transactional_id: str) -> None:
         raise KeyError(
             f"no producer has the transactional id {transactional_id!r}{suggestion(transactional_id, states)}"
         )
-    answered: Awaited[Answer] = Awaited()
+    responded: Awaited[TransactionResponse] = Awaited()
     init = Init(states[transactional_id].timeout_ms, producer_id=-1, epoch=-1)
-    services.transactions.handle(transactional_id, init, answered)
-    await result_of(answered)
-    if answered.value.error:
-        raise KafkaError(answered.value.error)
+    services.transactions.handle(transactional_id, init, responded)
+    await result_of(responded)
+    if responded.value.error:
+        raise KafkaError(responded.value.error)
 
 
 def _no_members(group: str) -> ValueError:
@@ -139,5 +139,5 @@ def _hosted(services: Services, group: str) -> HostedGroup:
     return groups[group]
 
 
-def _ignore(answer: object) -> None:
+def _ignore(response: object) -> None:
     """Discard the response to a request that no client sent."""

@@ -29,9 +29,9 @@ from kbroker.testing.faults.rules import LOGIN_APIS, Action, Filter
 from kbroker.testing.faults.script import Script
 
 Handler = Callable[[Services, Call, Any], Any]
-Answer = Slot | NoResponse | Steps[Any]
+InterceptorResult = Slot | NoResponse | Steps[Any]
 # The requests of each connection that are not answered yet, in the order of their arrival.
-Unanswered = dict[Connection, list["_Exchange"]]
+PendingExchanges = dict[Connection, list["_Exchange"]]
 
 
 class Interceptor:
@@ -39,14 +39,16 @@ class Interceptor:
 
     def __init__(self, script: Script) -> None:
         self._script = script
-        self._unanswered: Unanswered = {}
+        self._pending: PendingExchanges = {}
 
     def around(self, handler: Handler, api_key: int) -> Handler:
         """Return the function that the dispatcher calls in place of an API's handler."""
         api = APIS[api_key][1]
         return handler if api in LOGIN_APIS else partial(self._handle, handler, api)
 
-    def _handle(self, handler: Handler, api: str, services: Services, call: Call, request: Any) -> Answer:
+    def _handle(
+        self, handler: Handler, api: str, services: Services, call: Call, request: Any
+    ) -> InterceptorResult:
         outline = Outline(request, call.version, partial(_topic_name, services))
         resources = outline.resources()
 
@@ -66,7 +68,7 @@ class Interceptor:
             body=_bytes_of(request, call.version),
             fault=None if action is None else str(action),
         )
-        exchange = _Exchange(self._script, self._script.note(arrival), services, call, self._unanswered)
+        exchange = _Exchange(self._script, self._script.note(arrival), services, call, self._pending)
         try:
             return exchange.play(handler, outline, action, chosen)
         except BaseException:  # the dispatcher closes the connection
@@ -78,15 +80,15 @@ class _Exchange:
     """The state of one request, until its response is sent or its connection closes."""
 
     def __init__(
-        self, script: Script, position: int, services: Services, call: Call, unanswered: Unanswered
+        self, script: Script, position: int, services: Services, call: Call, pending: PendingExchanges
     ) -> None:
         self._script = script
         self._position = position
         self._services = services
         self._call = call
         self._connection = cast(Connection, call.connection)
-        self._unanswered = unanswered
-        unanswered.setdefault(self._connection, []).append(self)
+        self._pending = pending
+        pending.setdefault(self._connection, []).append(self)
         self._slot = Slot(self._lost)  # the request's place among the responses of its connection
         # The placeholder that the handler returned for a response that it supplies later.
         self._awaited: Slot | None = None
@@ -96,13 +98,15 @@ class _Exchange:
         self._waits_to_close = False  # whether the close is waiting for earlier responses to be sent
         self._is_over = self._failed = False
 
-    def play(self, handler: Handler, outline: Outline, action: Action | None, chosen: Filter) -> Answer:
+    def play(
+        self, handler: Handler, outline: Outline, action: Action | None, chosen: Filter
+    ) -> InterceptorResult:
         """Handle the request with the fault `action`, if any, and return the result that the dispatcher expects."""
         request = outline.request
         match action:
             case Action(kind="disconnect"):
                 self._plan_to_close()
-                return self._answer(NO_RESPONSE)
+                return self._respond(NO_RESPONSE)
             case Action(kind="lose_response"):
                 self._plan_to_close()
             case Action(kind="delay"):
@@ -114,7 +118,7 @@ class _Exchange:
                 if isinstance(request, ProduceRequest) and request.acks == 0:
                     self._plan_to_close()  # as Kafka does, because no response can carry the error
                 if not action.carried_out and not self._cut(request, self._refusal, action.error):
-                    return self._answer(NO_RESPONSE if self._closes else None)
+                    return self._respond(NO_RESPONSE if self._closes else None)
         return self._follow(handler(self._services, self._call, request))
 
     def _plan_to_close(self) -> None:
@@ -137,15 +141,15 @@ class _Exchange:
             request.max_wait_ms = 0  # a Fetch with an error does not wait for its other partitions
         return refusal.cut_request()
 
-    def _follow(self, answer: Any) -> Answer:
-        """Pass the handler's response to `_answer` once it is ready. `answer` is a response, a `Slot` or a generator."""
-        if isinstance(answer, Slot):
-            self._awaited = answer
-            answer.relay_to(self._relayed)
+    def _follow(self, result: Any) -> InterceptorResult:
+        """Pass the handler's response to `_respond` once it is ready. `result` is a response, a `Slot` or a generator."""
+        if isinstance(result, Slot):
+            self._awaited = result
+            result.relay_to(self._relayed)
             return self._slot
-        return self._follow_work(answer) if is_work(answer) else self._answer(answer)
+        return self._follow_work(result) if is_work(result) else self._respond(result)
 
-    def _follow_work(self, work: Steps[Any]) -> Steps[Answer]:
+    def _follow_work(self, work: Steps[Any]) -> Steps[InterceptorResult]:
         try:
             return self._follow((yield from work))
         except BaseException:  # the dispatcher closes the connection, or the broker is stopping
@@ -157,9 +161,9 @@ class _Exchange:
         if isinstance(response, BaseException):
             self._connection.close(response)
         else:
-            self._answer(response)
+            self._respond(response)
 
-    def _answer(self, given: Message | NoResponse | None) -> Slot | NoResponse:
+    def _respond(self, given: Message | NoResponse | None) -> Slot | NoResponse:
         """Send, delay or drop the handler's response. `given` is None if the handler was not called."""
         response = None if isinstance(given, NoResponse) else self._noted(given)
         if self._closes:
@@ -206,12 +210,12 @@ class _Exchange:
 
     def _move_on(self) -> None:
         """Record the end of the connection's finished requests in order, and stop at the first unfinished request."""
-        waiting = self._unanswered.get(self._connection, [])
+        waiting = self._pending.get(self._connection, [])
         while waiting and waiting[0]._is_over:
             first = waiting.pop(0)
             self._script.note(End(first._position, closed=first._failed or not self._connection.open))
         if not waiting:
-            self._unanswered.pop(self._connection, None)
+            self._pending.pop(self._connection, None)
         elif waiting[0]._waits_to_close:
             # Close in the next event loop iteration, because the earlier responses are sent at the end of this one.
             clock = self._services.clock

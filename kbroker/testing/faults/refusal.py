@@ -84,15 +84,15 @@ class Refusal:
             bool(getattr(request, self._path[0].request)) or _is_always_served(request)
         )
 
-    def response(self, answered: Message | None) -> Message:
-        """Return the handler's response `answered`, or a new response, with the error set for the rejected elements."""
+    def response(self, from_handler: Message | None) -> Message:
+        """Return the handler's response `from_handler`, or a new response, with the error set for the rejected elements."""
         request = self._outline.request
         if not self._path:
             whole: Message = run_now(refusal_of(request, self._version, KafkaError(self._code, MESSAGE)))
             self._set_error(whole)
             set_fields(whole, self._version, member_id=getattr(request, "member_id", ""))
             return whole
-        response = answered or RESPONSES[request.API_KEY]()
+        response = from_handler or RESPONSES[request.API_KEY]()
         self._cut(response, [level.response for level in self._path], self._outline.top)
         for elements in self.refused:
             parent: Struct = response

@@ -264,7 +264,7 @@ def test_a_folder_does_not_hide_the_mirrors_profile_and_a_file_that_does_is_repo
 
 
 def test_tab_completes_profiles_and_their_topics(cli, servers, topic, monkeypatch):
-    monkeypatch.setattr("kbroker.cli.completion.ANSWER_SECONDS_MAX", LIMIT_S)
+    monkeypatch.setattr("kbroker.cli.completion.RESPONSE_SECONDS_MAX", LIMIT_S)
     cli("profile", "create", "test", "-b", servers)
 
     def offers(*words):

@@ -391,7 +391,7 @@ def test_a_key_or_a_certificate_that_is_not_in_the_file(cli, authority, tmp_path
 
 
 @contextlib.contextmanager
-def answering(reply):
+def responding(reply):
     """A server that reads something and answers with these bytes, None: nothing at all; as often as it is asked."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(LIMIT_S)
@@ -440,7 +440,7 @@ OLD = encode_response(
     ],
 )
 def test_a_server_that_is_no_kafka_or_too_old_fails_the_check(cli, reply, said):
-    with answering(reply) as address:
+    with responding(reply) as address:
         check, detail, _ = failure(cli("doctor", "-b", address, code=1))
 
     assert ("bootstrap: Kafka", True) == (check, said in detail), detail
@@ -448,7 +448,7 @@ def test_a_server_that_is_no_kafka_or_too_old_fails_the_check(cli, reply, said):
 
 def test_a_listener_that_says_nothing(cli, monkeypatch):
     monkeypatch.setattr("kbroker.cli.diagnosis.probe.STEP_SECONDS_MAX", 0.2)
-    with answering(None) as address:
+    with responding(None) as address:
         _, detail, _ = failure(cli("doctor", "-b", address, code=1))
         _, by_tls, _ = failure(cli("doctor", "-b", address, "--tls", code=1))
 
@@ -476,7 +476,7 @@ async def test_what_was_found_is_told_while_the_next_step_waits(monkeypatch):
 
 def test_a_broker_that_accepts_and_never_answers_is_reported_as_such(cli, monkeypatch):
     monkeypatch.setattr("kbroker.client.connection.CONNECT_SECONDS_MAX", 0.2)
-    with answering(None) as address:
+    with responding(None) as address:
         failed = cli("topic", "list", "-b", address, code=1)
 
     assert failed.err.startswith(f"Error: {address} accepts connections but did not respond within 0 s. ")

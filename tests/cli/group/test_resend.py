@@ -496,7 +496,7 @@ def test_an_aborted_job_is_in_doubt_if_its_partition_is_gone(queue_of, resend, f
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", [How.REJECTED, How.UNANSWERED])
+@pytest.mark.parametrize("how", [How.REJECTED, How.NO_RESPONSE])
 def test_no_failed_request_makes_a_run_repeat_the_jobs_of_an_interrupted_one(
     broker, cli, resend, fail_run, how
 ):

@@ -283,9 +283,9 @@ def test_a_tool_that_replaces_all_configs_does_not_open_a_half_restored_topic(br
     broker.create_topic("t", config={"kbroker.restore.source": "1/a"})
     request = AlterConfigsRequest(resources=[AlterConfigsResource(resource_type=2, resource_name="t")])
 
-    [answer] = client.ask(request, 2).responses
+    [response] = client.ask(request, 2).responses
 
-    assert ErrorCode.INVALID_CONFIG == answer.error_code
+    assert ErrorCode.INVALID_CONFIG == response.error_code
     assert "1/a" == broker.call(lambda node: node.cluster.state.topic_config("t")["kbroker.restore.source"])
 
 

@@ -75,7 +75,7 @@ def slow(monkeypatch):
     monkeypatch.setattr(log_reader, "REMOTE_SECONDS_MAX", 0.1)
     monkeypatch.setattr(target, "REMOTE_SECONDS_MAX", 0)
     monkeypatch.setattr(side, "REMOTE_WAIT_MS", 1)
-    monkeypatch.setattr(external, "ANSWER_SECONDS_MAX", 3)
+    monkeypatch.setattr(external, "RESPONSE_SECONDS_MAX", 3)
 
 
 async def consume(cluster, topic):

@@ -72,10 +72,10 @@ def asked(monkeypatch):
 
     async def noting(connection, request, **options):
         began = asyncio.get_running_loop().time()
-        answer = await ask(connection, request, **options)
+        response = await ask(connection, request, **options)
         if isinstance(request, ProduceRequest):
             found.append((connection.address, request, began, asyncio.get_running_loop().time()))
-        return answer
+        return response
 
     monkeypatch.setattr(Connection, "ask", noting)
     return found
@@ -196,9 +196,9 @@ async def test_no_request_is_sent_during_the_throttle_time(broker, monkeypatch):
 
     async def throttling(connection, request, **options):
         moments.append(batch_sender._now())
-        answer = await ask(connection, request, **options)
-        answer.throttle_time_ms = 200
-        return answer
+        response = await ask(connection, request, **options)
+        response.throttle_time_ms = 200
+        return response
 
     async with producing(broker) as producer:
         monkeypatch.setattr(Connection, "ask", throttling)

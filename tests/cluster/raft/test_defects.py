@@ -16,7 +16,7 @@ from kbroker.cluster.raft import followers, library, machine
 from kbroker.cluster.raft import messages as m
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.model import NO_BROKER
-from tests.support.raft import Answer, Group, create
+from tests.support.raft import Group, ProposalOutcome, create
 
 
 def sent(group, kind, sender=None, to=None):
@@ -72,19 +72,19 @@ def test_nothing_is_pickled_or_unpickled(monkeypatch, small_journal):
 
 def test_a_deposed_leader_does_not_apply_its_own_tail_when_it_hears_of_later_commits(small_journal, group):
     group.isolate(0)
-    group[0].propose_as_leader(create("never committed"), answer := Answer())
+    group[0].propose_as_leader(create("never committed"), outcome := ProposalOutcome())
     fill(group, 1)
 
     group.heal()
 
     assert "never committed" not in group.converge()
-    assert ErrorCode.NOT_CONTROLLER == answer.error.code
+    assert ErrorCode.NOT_CONTROLLER == outcome.error.code
 
 
 def test_a_follower_commits_only_entries_that_it_has_compared_with_the_leaders(group):
     status = group[0].status
     group.silence(0)
-    answer = group.propose(0, create("never committed"))
+    outcome = group.propose(0, create("never committed"))
     group.run(0.1)
 
     group.inject(
@@ -92,7 +92,7 @@ def test_a_follower_commits_only_entries_that_it_has_compared_with_the_leaders(g
     )
     group.run(0.5)
 
-    assert (False, {}) == (answer.given, group[0].state.topics)
+    assert (False, {}) == (outcome.given, group[0].state.topics)
 
 
 def test_a_repeated_append_does_not_cut_off_acknowledged_entries(group):
@@ -124,7 +124,7 @@ def test_a_follower_with_a_conflicting_tail_and_a_long_backlog_converges_in_few_
     monkeypatch.setattr(followers, "BATCH_BYTES_MAX", 200)
     group.isolate(0)
     for number in range(20):
-        group[0].propose_as_leader(create(f"lost{number}"), Answer())
+        group[0].propose_as_leader(create(f"lost{number}"), ProposalOutcome())
     fill(group, 1, 60)
 
     group.heal()
@@ -152,13 +152,13 @@ def test_a_restart_with_other_founders_keeps_the_voters_of_the_journal(group):
 def test_an_acknowledgement_of_an_earlier_term_commits_nothing(group):
     status = group[0].status
     group.silence(0)
-    answer = group.propose(0, create("t"))
+    outcome = group.propose(0, create("t"))
     group.run(0.1)
 
     group.inject(1, 0, m.Appended(status.term - 1, status.index + 1, 0, learning=False))
     group.run(0.5)
 
-    assert not answer.given
+    assert not outcome.given
 
 
 def test_a_leader_steps_down_when_a_follower_has_a_later_term(group):
@@ -217,26 +217,26 @@ def test_a_barrier_on_a_deposed_leader_waits_for_what_the_new_leader_committed(g
 def test_a_proposal_without_a_majority_times_out(group):
     group.crash(0, 1)
 
-    answer = group.propose(2, create("t"))
+    outcome = group.propose(2, create("t"))
     group.run(16)
 
-    assert ErrorCode.REQUEST_TIMED_OUT == answer.error.code
+    assert ErrorCode.REQUEST_TIMED_OUT == outcome.error.code
 
 
 def test_a_proposal_that_is_sent_again_to_a_new_leader_applies_once(group):
     group.drop = lambda sender, to, message: (sender, to) == (0, 2)
-    answer = group.propose(2, c.AllocateProducerIds(2, 10))
+    outcome = group.propose(2, c.AllocateProducerIds(2, 10))
     group.until(lambda: group[1].state.next_producer_id)
 
     group.crash(0)
     group.converge()
 
     assert 2 == sum(b"producer-ids" in data for _, data in group.stored(1).entries)
-    assert (0, 10) == (answer.result, group[2].state.next_producer_id)
+    assert (0, 10) == (outcome.result, group[2].state.next_producer_id)
 
 
 def test_a_proposal_that_arrives_inside_a_snapshot_is_answered_and_not_applied_again(small_journal, group):
-    answer = group.propose(2, c.AllocateProducerIds(2, 10))
+    outcome = group.propose(2, c.AllocateProducerIds(2, 10))
     group.drop = lambda sender, to, message: to == 2
     group.until(lambda: group[1].state.next_producer_id)
     group.isolate(2)
@@ -245,7 +245,7 @@ def test_a_proposal_that_arrives_inside_a_snapshot_is_answered_and_not_applied_a
     group.heal()
     group.converge()
 
-    assert (ErrorCode.REQUEST_TIMED_OUT, 10) == (answer.error.code, group[2].state.next_producer_id)
+    assert (ErrorCode.REQUEST_TIMED_OUT, 10) == (outcome.error.code, group[2].state.next_producer_id)
 
 
 def test_a_voter_that_cannot_hear_the_leader_does_not_depose_it(group):

@@ -171,9 +171,9 @@ def run(seed):
         group = each.group
         repair(group, group.ids)
         group.run(5)
-        acknowledged = {name for name, answer in each.topics.items() if answer.ok}
+        acknowledged = {name for name, outcome in each.topics.items() if outcome.ok}
         assert acknowledged <= set(group.converge())
-    changes = sum(answer.ok for answer in each.changes)
+    changes = sum(outcome.ok for outcome in each.changes)
     return Counter(elections=len(group.won_terms), commands=len(acknowledged), changes=changes)
 
 
@@ -189,14 +189,14 @@ def test_no_voter_that_is_missing_a_committed_entry_could_win_an_election(first)
 
 def test_the_check_notices_an_entry_that_is_committed_without_a_majority(monkeypatch):
     group = CheckedGroup(6, 5, seed=0)
-    count_answer = Engine.count_answer
+    count_response = Engine.count_response
 
     def count_for_two_voters(engine, voter, index):
-        count_answer(engine, voter, index)
-        count_answer(engine, 2, index)
+        count_response(engine, voter, index)
+        count_response(engine, 2, index)
 
     group.keep_apart([0, 1])
-    monkeypatch.setattr(Engine, "count_answer", count_for_two_voters)
+    monkeypatch.setattr(Engine, "count_response", count_for_two_voters)
 
     with pytest.raises(AssertionError, match="could be elected without committed entry"):
         group.commit(0, create("t"))

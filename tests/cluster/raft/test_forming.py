@@ -163,10 +163,10 @@ def test_brokers_without_a_vote_make_no_majority(group):
     group.start(3, 4).converge()
     group.crash(1, 2)
 
-    answer = group.propose(3, create("t"))
+    outcome = group.propose(3, create("t"))
     group.run(10)
 
-    assert (False, None) == (answer.given, group.leader)
+    assert (False, None) == (outcome.given, group.leader)
 
 
 def test_all_disks_can_be_replaced_one_after_the_other(group):
@@ -206,10 +206,10 @@ def test_a_replaced_voter_does_not_help_a_deposed_leader_to_commit(group):
     group.isolate(2)
     group.isolated.remove(0)
 
-    answer = group.start(1).propose(0, create("late"))
+    outcome = group.start(1).propose(0, create("late"))
     group.run(5)
 
-    assert (False, True) == (answer.given, group[1].status.learning)
+    assert (False, True) == (outcome.given, group[1].status.learning)
     group.heal()
     assert ["acknowledged", "late"] == group.converge()
 

@@ -10,7 +10,7 @@ from kbroker.cluster.raft import messages as m
 from kbroker.cluster.state import ClusterState
 from kbroker.errors import ErrorCode, ProtocolError
 from tests.support.out_of_memory import fail_once, out_of_memory
-from tests.support.raft import PATH, Answer, Group, create
+from tests.support.raft import PATH, Group, ProposalOutcome, create
 
 
 @pytest.mark.parametrize("proposer", [0, 1, 3], ids=["leader", "follower", "observer"])
@@ -46,8 +46,8 @@ def test_proposals_apply_in_their_order_when_the_first_is_lost(group):
 def test_a_thousand_proposals_share_their_writes(group):
     group.disks[0].log.clear()
 
-    answers = [group.propose(0, create(f"t{number}")) for number in range(1000)]
-    group.until(lambda: answers[-1].ok)
+    outcomes = [group.propose(0, create(f"t{number}")) for number in range(1000)]
+    group.until(lambda: outcomes[-1].ok)
 
     assert ["append", "sync"] == [what for what, path in group.disks[0].log if path == PATH]
 
@@ -89,11 +89,11 @@ def test_too_large_and_too_many_proposals_are_refused_at_once(group, monkeypatch
 def test_a_command_that_raises_fails_alone(group, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(ClusterState, "apply", lambda *_: 1 / 0)
-        answer = group.propose(1, create("a"))
+        outcome = group.propose(1, create("a"))
         group.run(1)
     group.commit(1, create("b"))
 
-    assert (ErrorCode.UNKNOWN_SERVER_ERROR, ["b"]) == (answer.error.code, group.converge())
+    assert (ErrorCode.UNKNOWN_SERVER_ERROR, ["b"]) == (outcome.error.code, group.converge())
 
 
 @pytest.mark.parametrize("id", [0, 1], ids=["leader", "follower"])
@@ -168,9 +168,9 @@ def test_closing_ends_all_waits(group):
 
 
 def test_a_follower_does_not_forward_a_controllers_decision(group):
-    group[1].propose_as_leader(create("t"), answer := Answer())
+    group[1].propose_as_leader(create("t"), outcome := ProposalOutcome())
 
-    assert ErrorCode.NOT_CONTROLLER == answer.error.code
+    assert ErrorCode.NOT_CONTROLLER == outcome.error.code
 
 
 def test_a_new_leader_has_applied_all_earlier_commands_when_it_is_announced(group):
@@ -245,22 +245,22 @@ def test_disks_slower_than_the_election_time_out_still_elect_and_commit(group):
 
 
 def test_a_stopping_leader_hands_over_under_load(group):
-    answers, done = [], Answer()
+    outcomes, done = [], ProposalOutcome()
     for number in range(200):
-        answers.append(group.propose(number % 3, create(f"t{number}")))
+        outcomes.append(group.propose(number % 3, create(f"t{number}")))
         group.run(0.001)
         if number == 50:
             group[0].hand_over(done)
 
     assert (True, True) == (done.given, group.leader in (1, 2))
     assert 200 == len(group.converge())
-    assert all(answer.ok for answer in answers)
+    assert all(outcome.ok for outcome in outcomes)
 
 
 def test_a_hand_over_ends_where_nobody_takes_over(group):
     group.silence(0)
 
-    group[0].hand_over(done := Answer())
+    group[0].hand_over(done := ProposalOutcome())
 
     group.until(lambda: done.given, seconds=1.5)
 

@@ -106,11 +106,11 @@ class Run:
             if rng.random() < 0.5:
                 group.isolate(id)
         name = f"after loss {self.counts.total()}"
-        self.topics[name] = answer = group.propose(
+        self.topics[name] = outcome = group.propose(
             rng.choice([each for each in group.ids if each != id]), create(name)
         )
-        group.until(lambda: answer.given, seconds=20)
-        assert answer.ok or "was applied" in answer.error.message, "one loss has stopped the cluster"
+        group.until(lambda: outcome.given, seconds=20)
+        assert outcome.ok or "was applied" in outcome.error.message, "one loss has stopped the cluster"
         self.counts[loss] += 1
 
 
@@ -126,12 +126,12 @@ def run(seed):
     kept = each.calm()
 
     group = each.group
-    assert {name for name, answer in each.topics.items() if answer.ok} <= set(kept)
-    assert all(answer.given for _, process, answer in each.changes if process in group.processes.values())
+    assert {name for name, outcome in each.topics.items() if outcome.ok} <= set(kept)
+    assert all(outcome.given for _, process, outcome in each.changes if process in group.processes.values())
     latest = {group.voters_of(id) for id in group.ids}
     stored = {format.voter_set_of(group.stored(id)).ids for id in group.ids}
     assert {group[0].committed_voters} == latest == stored
-    return each.counts + Counter(kind for kind, _, answer in each.changes if answer.ok)
+    return each.counts + Counter(kind for kind, _, outcome in each.changes if outcome.ok)
 
 
 @pytest.mark.parametrize("first", long_except(range(0, 24, 3), 0))

@@ -78,10 +78,10 @@ def run_faults(seed, joined_late):
 
     # A broker that first joins after an election cannot tell its disk from a wiped one.
     assert counts["wipe"] or {id for id in ids if group[id].went_back} <= joined_late
-    acknowledged = {name: answer.result[0] for name, answer in topics.items() if answer.ok}
+    acknowledged = {name: outcome.result[0] for name, outcome in topics.items() if outcome.ok}
     assert acknowledged.keys() <= set(kept)
     assert all(isinstance(result, Topic) for result in acknowledged.values())
-    firsts = [answer.result for answer in blocks if answer.ok]
+    firsts = [outcome.result for outcome in blocks if outcome.ok]
     assert len(set(firsts)) == len(firsts) <= group[0].state.next_producer_id <= len(blocks)
     return counts + Counter(acknowledged=len(acknowledged) + len(firsts))
 

@@ -10,7 +10,7 @@ import pytest
 
 from kbroker.cluster.raft import followers, machine
 from kbroker.cluster.raft import messages as m
-from tests.support.raft import Answer, Group, create, has_entry
+from tests.support.raft import Group, ProposalOutcome, create, has_entry
 
 # Long enough for a round trip with its fsyncs, and shorter than any election timeout.
 ROUND_TRIP_SECONDS = 0.05
@@ -158,7 +158,7 @@ def test_an_entry_from_an_earlier_term_is_not_committed_by_counting_replicas(gro
     def has_newer_entry(to, message):
         return isinstance(message, m.Append) and any(each > term for each, _ in message.entries)
 
-    group[0].propose_as_leader(create("overwritten"), Answer())
+    group[0].propose_as_leader(create("overwritten"), ProposalOutcome())
     group.run(ROUND_TRIP_SECONDS)
     allow_only(group, 1, 2, drop=has_newer_entry)
     elect(group, 2)
@@ -179,7 +179,7 @@ def test_a_reelected_leader_does_not_count_acknowledgements_from_its_earlier_ter
     group = Group(voters=5).formed()
     allow_only(group, 0, 1)  # broker 1 acknowledges entries that the next leader overwrites
     for number in range(5):
-        group[0].propose_as_leader(create(f"t{number}"), Answer())
+        group[0].propose_as_leader(create(f"t{number}"), ProposalOutcome())
     group.run(0.1)
     allow_only(group, 0, 2, 3, 4)
     elect(group, 2)

@@ -26,15 +26,15 @@ def test_a_power_cut_at_any_step_of_appending_and_compacting_loses_no_acknowledg
     for step in itertools.count(1):
         group = Group(voters=1, seed=100 * seed + step).formed()
         group.disks[0].crash_at = group.disks[0].operations + step
-        answers = {}
-        while group.processes and len(answers) < 16:
-            name = f"t{len(answers)}"
-            answers[name] = group.propose(0, create(name))
+        outcomes = {}
+        while group.processes and len(outcomes) < 16:
+            name = f"t{len(outcomes)}"
+            outcomes[name] = group.propose(0, create(name))
             group.run(0.002)
         if group.processes:
             break
 
-        assert {name for name, answer in answers.items() if answer.ok} <= set(group.start().converge())
+        assert {name for name, outcome in outcomes.items() if outcome.ok} <= set(group.start().converge())
     assert 3 <= sum(what == "rename" and PATH in path for what, path in group.disks[0].log)
 
 
@@ -101,10 +101,10 @@ def test_an_empty_or_newer_file_is_not_taken_for_a_new_disk(data, words):
 def test_a_failed_fsync_stops_the_log_and_the_others_go_on(group, code):
     group.disks[0].fail = lambda what, path: code if what == "sync" else None
 
-    answer = group.propose(0, create("a"))
+    outcome = group.propose(0, create("a"))
     group.commit(1, create("b"))
 
-    assert ErrorCode.KAFKA_STORAGE_ERROR == answer.error.code
+    assert ErrorCode.KAFKA_STORAGE_ERROR == outcome.error.code
     assert group.processes[0].failed.startswith("the cluster log was not written")
 
 

@@ -15,7 +15,7 @@ from kbroker.cluster.voters import VoterSet
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.model import NO_BROKER
 from tests.support.changing_voters import ChangingGroup, endpoint_of
-from tests.support.raft import Answer, create
+from tests.support.raft import ProposalOutcome, create
 
 pytestmark = pytest.mark.slow
 
@@ -91,25 +91,25 @@ def test_a_malformed_set_ends_the_link_and_is_not_stored(four, ids):
 def test_a_promotion_needs_a_majority_of_the_new_set(four):
     four.keep_apart([0, 1])
 
-    answer = four.promote(3)
+    outcome = four.promote(3)
     four.run(1)
 
-    assert (False, True) == (answer.given, four[0].changing_voters)
+    assert (False, True) == (outcome.given, four[0].changing_voters)
     assert ((0, 1, 2, 3), (0, 1, 2)) == (four.voters_of(1), four[1].committed_voters)
     four.keep_apart([0, 1, 3])
-    four.settle(answer)
+    four.settle(outcome)
 
 
 def test_a_change_that_is_cut_off_is_undone_and_not_repeated(four):
     four.silence(0)
-    answer = four.promote(3)
+    outcome = four.promote(3)
     assert (0, 1, 2, 3) == four.voters_of(0)
     four.commit(3, create("t"))
 
     four.heal()
     four.converge()
 
-    assert ErrorCode.NOT_CONTROLLER == answer.error.code
+    assert ErrorCode.NOT_CONTROLLER == outcome.error.code
     assert {(0, 1, 2)} == {four.voters_of(id) for id in four.ids}
 
 
@@ -206,7 +206,7 @@ def test_the_changes_of_two_leaders_never_have_majorities_that_miss_each_other()
 def test_a_leader_is_demoted_by_the_successor_that_it_names(four):
     assert ErrorCode.INVALID_REQUEST == four.demote(0).error.code
 
-    four[0].hand_over(done := Answer(), to=[1, 3])
+    four[0].hand_over(done := ProposalOutcome(), to=[1, 3])
     assert ErrorCode.NOT_CONTROLLER == four.demote(2).error.code
     four.until(lambda: done.given and four.leader == 1, seconds=1)
     four.run(0.3)
@@ -271,10 +271,10 @@ def test_an_outsider_confirms_no_entry_and_no_lease(four):
     four.run(0.01)
     cut_at = four.now
 
-    answer = four.propose(0, create("t"))
+    outcome = four.propose(0, create("t"))
     four.run(1)
 
-    assert (False, True) == (answer.given, four[0].confirmed_at < cut_at)
+    assert (False, True) == (outcome.given, four[0].confirmed_at < cut_at)
 
 
 def test_an_outsider_never_stands_for_election(four):
@@ -398,8 +398,8 @@ def test_a_demotion_that_leaves_no_running_majority_is_refused(four):
 
 
 def test_a_change_is_answered_when_the_log_closes(four):
-    answer = four.promote(3)
+    outcome = four.promote(3)
 
     four[0].close()
 
-    assert ErrorCode.BROKER_NOT_AVAILABLE == answer.error.code
+    assert ErrorCode.BROKER_NOT_AVAILABLE == outcome.error.code

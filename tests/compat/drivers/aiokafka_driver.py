@@ -79,17 +79,17 @@ async def metadata(ask: Ask) -> Any:
 
 async def create(ask: Ask) -> Any:
     async with admin(ask) as client:
-        answer = await client.create_topics(
+        response = await client.create_topics(
             [NewTopic(ask["topic"], ask["partitions"], ask["replicas"], topic_configs=ask["configs"])]
         )
-        check(*answer.topic_errors[0][1:3])
+        check(*response.topic_errors[0][1:3])
         return {}
 
 
 async def delete(ask: Ask) -> Any:
     async with admin(ask) as client:
-        answer = await client.delete_topics([ask["topic"]])
-        check(answer.topic_error_codes[0][1])
+        response = await client.delete_topics([ask["topic"]])
+        check(response.topic_error_codes[0][1])
         return {}
 
 
@@ -101,18 +101,18 @@ async def delete_records(ask: Ask) -> Any:
 
 async def describe(ask: Ask) -> Any:
     async with admin(ask) as client:
-        answers = await client.describe_configs([ConfigResource(ConfigResourceType.TOPIC, ask["topic"])])
-        code, message, _, _, rows = answers[0].resources[0]
+        responses = await client.describe_configs([ConfigResource(ConfigResourceType.TOPIC, ask["topic"])])
+        code, message, _, _, rows = responses[0].resources[0]
         check(code, message)
         return {"configs": {row[0]: row[1] for row in rows}}
 
 
 async def alter(ask: Ask) -> Any:
     async with admin(ask) as client:
-        answers = await client.alter_configs(
+        responses = await client.alter_configs(
             [ConfigResource(ConfigResourceType.TOPIC, ask["topic"], ask["configs"])]
         )
-        check(*answers[0].resources[0][:2])
+        check(*responses[0].resources[0][:2])
         return {}
 
 

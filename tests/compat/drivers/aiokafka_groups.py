@@ -92,8 +92,8 @@ def group_ops(
 
     async def describe_group(ask: Ask) -> Any:
         async with admin(ask) as client:
-            [answer] = await client.describe_consumer_groups([ask["group"]])
-            code, _, state, _, _, told = answer.groups[0][:6]
+            [response] = await client.describe_consumer_groups([ask["group"]])
+            code, _, state, _, _, told = response.groups[0][:6]
             if code:
                 raise Failed(code, "DescribeGroups")
             members = []

@@ -25,7 +25,7 @@ def serve(ops: dict[str, Callable[[Ask], Any]], code_of: Callable[[BaseException
     """Answer requests until stdin ends."""
     lock = threading.Lock()
 
-    def answer(ask: Ask) -> None:
+    def response(ask: Ask) -> None:
         try:
             said: dict[str, Any] = {"id": ask["id"], "ok": ops[ask["op"]](ask)}
         except Failed as error:
@@ -38,7 +38,7 @@ def serve(ops: dict[str, Callable[[Ask], Any]], code_of: Callable[[BaseException
             sys.stdout.flush()
 
     for line in sys.stdin:
-        threading.Thread(target=answer, args=(json.loads(line),), daemon=True).start()
+        threading.Thread(target=response, args=(json.loads(line),), daemon=True).start()
 
 
 def raw(text: str | None) -> bytes | None:

@@ -206,11 +206,11 @@ class Load:
         }
         read_before = [Event("read", *at, value) for at, value in self._read.get(topic, {}).items()]
         self._read[topic] = stored
-        answers = [event for event in self._events[topic] if event.kind in ("acked", "error")]
+        responses = [event for event in self._events[topic] if event.kind in ("acked", "error")]
         # No consumer follows the topic, and markers and aborted records take offsets.
         expected = ("skipped", "gap") if topic == TRANSACTIONS else ("skipped",)
         yield from (
-            line for line in violations(answers + read_before, stored) if not line.startswith(expected)
+            line for line in violations(responses + read_before, stored) if not line.startswith(expected)
         )
         if topic == TRANSACTIONS:
             yield from transaction_violations(self._events[topic], stored)

@@ -104,15 +104,15 @@ def test_a_bare_message_may_be_shorter_than_a_request_and_come_in_pieces(listen)
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256"])
 def test_an_unknown_user_and_a_wrong_password_get_the_same_delayed_answer(listen, mechanism, caplog):
     listener = listen()
-    answers = []
+    responses = []
     for user in ("ann", "mistyped"):
         client = listener.connect()
         assert log_in(client, mechanism, user, "hunter2") is None
         assert client.receive_after(99) is None
-        answer = client.receive_after(2)
-        answers.append((answer.error_code, answer.error_message, client.closed))
+        response = client.receive_after(2)
+        responses.append((response.error_code, response.error_message, client.closed))
 
-    assert [(ErrorCode.SASL_AUTHENTICATION_FAILED, answers[0][1], True)] * 2 == answers
+    assert [(ErrorCode.SASL_AUTHENTICATION_FAILED, responses[0][1], True)] * 2 == responses
     assert (
         f'peer=10.0.0.1:1234 listener={listener.NAME} mechanism={mechanism} user=ann why="wrong'
         in caplog.text
@@ -363,9 +363,9 @@ def test_a_refused_token_gets_no_second_attempt(listen, oauth, key):
     log_in(client, "OAUTHBEARER", secret=token_of(key, aud="other"))
     assert b'{"status":"invalid_token"}' == client.receive_after(DELAY_MS).auth_bytes
 
-    answer = authenticate(client, f"n,,\x01auth=Bearer {token_of(key)}\x01\x01".encode())
+    response = authenticate(client, f"n,,\x01auth=Bearer {token_of(key)}\x01\x01".encode())
 
-    assert (ErrorCode.SASL_AUTHENTICATION_FAILED, True) == (answer.error_code, client.closed)
+    assert (ErrorCode.SASL_AUTHENTICATION_FAILED, True) == (response.error_code, client.closed)
 
 
 @pytest.mark.parametrize("size", [-1, 0, 9, 41 << 10, 100 << 20])
@@ -402,9 +402,9 @@ def test_unfinished_frames_share_a_budget_in_which_small_ones_win(listen, oauth,
 def test_api_versions_is_answered_a_few_times_before_a_login(listen):
     client = listen().connect()
 
-    answered = [client.ask(ApiVersionsRequest(), 0) is not None for _ in range(VERSION_REQUESTS_MAX + 1)]
+    responded = [client.ask(ApiVersionsRequest(), 0) is not None for _ in range(VERSION_REQUESTS_MAX + 1)]
 
-    assert [True] * VERSION_REQUESTS_MAX + [False] == answered
+    assert [True] * VERSION_REQUESTS_MAX + [False] == responded
 
 
 def test_requests_count_against_a_quota_only_after_the_login(listen, monkeypatch):

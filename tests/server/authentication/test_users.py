@@ -32,8 +32,10 @@ def upsertion(name, salt=b"salt"):
 def alter(broker, *upsertions, deletions=()):
     with RawClient(address_of(broker.bootstrap_servers)) as client:
         log_in(client)
-        answer = client.ask(s.AlterUserScramCredentialsRequest(upsertions=upsertions, deletions=deletions), 0)
-    return {result.user: result.error_code for result in answer.results}
+        response = client.ask(
+            s.AlterUserScramCredentialsRequest(upsertions=upsertions, deletions=deletions), 0
+        )
+    return {result.user: result.error_code for result in response.results}
 
 
 def logs_in(broker, user):

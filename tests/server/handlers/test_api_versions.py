@@ -23,28 +23,28 @@ def ask(name: str = "librdkafka", release: str = "2.15.0", *, version: int = 4) 
     )
 
 
-def ranges_of(answer: ApiVersionsResponse) -> list[tuple[int, int, int]]:
-    return [(each.api_key, each.min_version, each.max_version) for each in answer.api_keys]
+def ranges_of(response: ApiVersionsResponse) -> list[tuple[int, int, int]]:
+    return [(each.api_key, each.min_version, each.max_version) for each in response.api_keys]
 
 
 @pytest.mark.parametrize("version", range(6))
 def test_ranges_are_answered_sorted_by_key(version: int) -> None:
-    answer = ask(version=version)
+    response = ask(version=version)
 
-    assert ErrorCode.NONE == answer.error_code
-    assert [(0, 0, 13), (3, 0, 13), (18, 0, 4)] == ranges_of(answer)
+    assert ErrorCode.NONE == response.error_code
+    assert [(0, 0, 13), (3, 0, 13), (18, 0, 4)] == ranges_of(response)
 
 
 def test_an_unknown_version_is_told_the_range_of_this_api() -> None:
     """librdkafka fails on an error 35 whose list is empty, franz-go loops on a smaller maximum."""
-    answer = unsupported_version(RANGES)
+    response = unsupported_version(RANGES)
 
-    assert ErrorCode.UNSUPPORTED_VERSION == answer.error_code
-    assert [(18, 0, 4)] == ranges_of(answer)
+    assert ErrorCode.UNSUPPORTED_VERSION == response.error_code
+    assert [(18, 0, 4)] == ranges_of(response)
 
 
 def test_the_features_are_the_versions_of_metadata_transactions_groups_and_share_groups() -> None:
-    answer = ask()
+    response = ask()
 
     assert [
         ("metadata.version", 7, 33),
@@ -52,15 +52,15 @@ def test_the_features_are_the_versions_of_metadata_transactions_groups_and_share
         ("group.version", 0, 1),
         ("streams.version", 0, 1),
         ("share.version", 0, 2),
-    ] == [(each.name, each.min_version, each.max_version) for each in answer.supported_features]
+    ] == [(each.name, each.min_version, each.max_version) for each in response.supported_features]
     assert [
         ("metadata.version", 33, 33),
         ("transaction.version", 2, 2),
         ("group.version", 1, 1),
         ("streams.version", 1, 1),
         ("share.version", 2, 2),
-    ] == [(each.name, each.min_version_level, each.max_version_level) for each in answer.finalized_features]
-    assert answer.finalized_features_epoch >= 0
+    ] == [(each.name, each.min_version_level, each.max_version_level) for each in response.finalized_features]
+    assert response.finalized_features_epoch >= 0
     assert ["metadata.version"] == [each.name for each in ask(version=3).supported_features]  # KAFKA-17011
 
 
@@ -71,7 +71,7 @@ def test_a_client_may_name_its_software(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["", "a-", "-a", ".", "a b", "é", "a\n"])
 def test_software_names_of_another_form_are_refused_from_v3_on(name: str) -> None:
-    for answer in (ask(name), ask("a", name)):
-        assert ErrorCode.INVALID_REQUEST == answer.error_code
-        assert [] == answer.api_keys
+    for response in (ask(name), ask("a", name)):
+        assert ErrorCode.INVALID_REQUEST == response.error_code
+        assert [] == response.api_keys
     assert ErrorCode.NONE == ask(name, version=2).error_code

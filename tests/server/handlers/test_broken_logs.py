@@ -65,9 +65,9 @@ def produce_request(*partitions: int, producer_id: int = -1) -> ProduceRequest:
 
 async def test_produce_answers_each_partition(house, caplog):
     for _ in range(3):
-        answer = await house.ask(handle_produce, produce_request(BROKEN, WHOLE), version=9)
+        response = await house.ask(handle_produce, produce_request(BROKEN, WHOLE), version=9)
 
-        codes = [each.error_code for each in answer.responses[0].partition_responses]
+        codes = [each.error_code for each in response.responses[0].partition_responses]
         assert [ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE] == codes
     assert 1 == len(caplog.records)  # not one for every try
 
@@ -75,9 +75,9 @@ async def test_produce_answers_each_partition(house, caplog):
 async def test_fetch_answers_each_partition_at_once(house):
     house.produce("topic", b"a", partition=WHOLE)
 
-    answer = await house.ask(handle_fetch, fetch_request(BROKEN, WHOLE), version=11)
+    response = await house.ask(handle_fetch, fetch_request(BROKEN, WHOLE), version=11)
 
-    codes = [each.error_code for each in answer.responses[0].partitions]
+    codes = [each.error_code for each in response.responses[0].partitions]
     assert [ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NONE] == codes
 
 
@@ -107,9 +107,9 @@ async def test_unreadable_producer_state_is_a_storage_error(house):
     partition.log.release()
     house.broker.disk.remove(path)
 
-    answer = await house.ask(handle_produce, produce_request(WHOLE, producer_id=7), version=9)
+    response = await house.ask(handle_produce, produce_request(WHOLE, producer_id=7), version=9)
 
-    [each] = answer.responses[0].partition_responses
+    [each] = response.responses[0].partition_responses
     assert (ErrorCode.KAFKA_STORAGE_ERROR, 1) == (each.error_code, partition.log.end)
 
 

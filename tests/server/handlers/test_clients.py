@@ -53,7 +53,7 @@ class Scene:
         self.house.clock.advance(1000 * seconds)
         self.house.settle()
         wire.run()
-        return decode_response(DescribeClientsResponse, version, memoryview(wire.answers()[-1]))[1]
+        return decode_response(DescribeClientsResponse, version, memoryview(wire.responses()[-1]))[1]
 
 
 @pytest.fixture
@@ -212,7 +212,7 @@ def test_a_fetch_session_keeps_its_quiet_topic_listed_and_lists_a_new_one_at_onc
     scene.house.create("u")
     wire = scene.connect("app")
     scene.send(wire, fetch_request("t", session_epoch=0), 12)
-    session_id = decode_response(FetchResponse, 12, memoryview(wire.answers()[-1]))[1].session_id
+    session_id = decode_response(FetchResponse, 12, memoryview(wire.responses()[-1]))[1].session_id
     pass_window(scene, wire)
 
     scene.send(wire, FetchRequest(session_id=session_id, session_epoch=1), 12)

@@ -310,7 +310,7 @@ async def test_resources_are_altered_independently_in_one_command(house):
     house.create("twice")
     good = [("retention.ms", SET, "1000")]
 
-    answers = await incremental(
+    responses = await incremental(
         house,
         (TOPIC, "t", good),
         (TOPIC, "twice", good),
@@ -325,7 +325,7 @@ async def test_resources_are_altered_independently_in_one_command(house):
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode.NONE,
         ErrorCode.INVALID_REQUEST,
-    ] == [code for code, _ in answers]
+    ] == [code for code, _ in responses]
     [command] = house.proposed
     assert isinstance(command, AlterConfigs)
     assert ["t", "u"] == [change.name for change in command.changes]

@@ -45,9 +45,9 @@ def scene():
     ],
 )
 def test_a_refused_heartbeat_names_the_cause_and_creates_no_group(scene, fields, error, words):
-    answer = join(scene, **fields)
+    response = join(scene, **fields)
 
-    assert (error, True) == (answer.error_code, words in answer.error_message), answer.error_message
+    assert (error, True) == (response.error_code, words in response.error_message), response.error_message
     assert E.GROUP_ID_NOT_FOUND == scene.describe().error_code
 
 
@@ -60,10 +60,10 @@ def test_a_group_that_is_named_too_often_or_not_at_all_is_not_described(scene):
 def test_a_broker_without_the_consumer_protocol_answers_35_and_names_the_option():
     options = {"group.coordinator.rebalance.protocols": "classic"}
     with Broker(options) as broker, Scene(Endpoint(broker.bootstrap_servers), "g") as scene:
-        answer = join(scene)
+        response = join(scene)
 
-    assert E.UNSUPPORTED_VERSION == answer.error_code
-    assert "group.coordinator.rebalance.protocols" in answer.error_message
+    assert E.UNSUPPORTED_VERSION == response.error_code
+    assert "group.coordinator.rebalance.protocols" in response.error_message
 
 
 def test_the_log_names_the_fault_of_a_pattern(caplog):

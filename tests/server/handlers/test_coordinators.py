@@ -30,11 +30,11 @@ def request(version: int, *keys: str, key_type: int = GROUP) -> FindCoordinatorR
 
 @pytest.mark.parametrize("version", range(7))
 async def test_q47_the_first_find_coordinator_request_gets_a_coordinator(house, version):
-    answer = await house.ask(handle_find_coordinator, request(version, "group"), version=version)
+    response = await house.ask(handle_find_coordinator, request(version, "group"), version=version)
 
-    found = answer.coordinators[0] if version >= 4 else answer
+    found = response.coordinators[0] if version >= 4 else response
     assert (0, NODE, PLAIN.host, PLAIN.port) == (found.error_code, found.node_id, found.host, found.port)
-    encode_body(answer, version)
+    encode_body(response, version)
 
 
 async def test_the_groups_topic_is_made_once_with_kafkas_configs(house):
@@ -56,7 +56,7 @@ async def test_two_concurrent_first_requests_are_both_answered(house):
     first = house.begin(handle_find_coordinator, house.call(3), request(3, "a"))
     second = house.begin(handle_find_coordinator, house.call(3), request(3, "b"))
 
-    assert [0, 0] == [(await house.finished(answer)).error_code for answer in (first, second)]
+    assert [0, 0] == [(await house.finished(response)).error_code for response in (first, second)]
 
 
 async def test_the_topic_has_no_more_replicas_than_there_are_brokers(house):
@@ -70,22 +70,22 @@ async def test_the_topic_has_no_more_replicas_than_there_are_brokers(house):
 async def test_there_is_no_coordinator_if_the_offsets_topic_cannot_be_created(house):
     house.log.close()
 
-    answer = await house.ask(handle_find_coordinator, request(3, "group"), version=3)
+    response = await house.ask(handle_find_coordinator, request(3, "group"), version=3)
 
-    assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, -1) == (answer.error_code, answer.node_id)
+    assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, -1) == (response.error_code, response.node_id)
 
 
 async def test_the_coordinators_address_is_that_of_the_clients_listener(house):
-    answer = await house.ask(handle_find_coordinator, request(3, "group"), version=3, listener="SSL")
+    response = await house.ask(handle_find_coordinator, request(3, "group"), version=3, listener="SSL")
 
-    assert TLS.port == answer.port
+    assert TLS.port == response.port
 
 
 async def test_many_keys_are_answered_in_their_order(house):
-    answer = await house.ask(handle_find_coordinator, request(6, "b", "a", "b", ""), version=6)
+    response = await house.ask(handle_find_coordinator, request(6, "b", "a", "b", ""), version=6)
 
     assert [("b", 0), ("a", 0), ("b", 0), ("", 0)] == [
-        (each.key, each.error_code) for each in answer.coordinators
+        (each.key, each.error_code) for each in response.coordinators
     ]
 
 
@@ -93,9 +93,9 @@ async def test_the_coordinator_is_who_leads_the_groups_partition(house):
     house.register(2)  # without the listener that is asked by
     house.create(GROUPS_TOPIC, replicas=(2,))
 
-    answer = await house.ask(handle_find_coordinator, request(3, "group"), version=3)
+    response = await house.ask(handle_find_coordinator, request(3, "group"), version=3)
 
-    assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, -1) == (answer.error_code, answer.node_id)
+    assert (ErrorCode.COORDINATOR_NOT_AVAILABLE, -1) == (response.error_code, response.node_id)
 
 
 async def test_beside_an_older_broker_a_transactional_producer_is_sent_here_to_be_refused_by_name(house):
@@ -109,10 +109,10 @@ async def test_beside_an_older_broker_a_transactional_producer_is_sent_here_to_b
 @pytest.mark.parametrize("key_type", [SHARE, 9])
 async def test_other_keys_have_no_coordinator_and_make_no_topic(house, key_type):
     code = ErrorCode.INVALID_REQUEST
-    answer = await house.ask(handle_find_coordinator, request(4, "a", "b", key_type=key_type), version=4)
+    response = await house.ask(handle_find_coordinator, request(4, "a", "b", key_type=key_type), version=4)
 
     assert [("a", code, -1), ("b", code, -1)] == [
-        (each.key, each.error_code, each.node_id) for each in answer.coordinators
+        (each.key, each.error_code, each.node_id) for each in response.coordinators
     ]
     assert GROUPS_TOPIC not in house.state.topics
 

@@ -28,11 +28,13 @@ def house():
 async def delete(house, *partitions, topic="t", version=2):
     asked = [DeleteRecordsPartition(partition_index=index, offset=offset) for index, offset in partitions]
     request = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=topic, partitions=asked)])
-    answering = house.ask(handle_delete_records, request, version=version)
-    response = await answering
+    responding = house.ask(handle_delete_records, request, version=version)
+    response = await responding
     house.broker.settle()
-    [answer] = response.topics
-    return [(each.partition_index, each.error_code, each.low_watermark) for each in answer.partitions]
+    [partition_response] = response.topics
+    return [
+        (each.partition_index, each.error_code, each.low_watermark) for each in partition_response.partitions
+    ]
 
 
 @pytest.mark.parametrize("version", range(3))

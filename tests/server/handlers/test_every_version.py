@@ -443,11 +443,11 @@ async def test_requests_and_answers_fit_their_version(key, version):
     for request in REQUESTS_OF[key](version):
         sent = b"".join(map(bytes, encode(request, version)))
         arrived = decode(REQUESTS[key], version, memoryview(sent), 0, len(sent))
-        answer = await house.ask(APIS[key].load(), arrived, version=version)
+        response = await house.ask(APIS[key].load(), arrived, version=version)
 
-        left = encode_response(answer, version, 7)
+        left = encode_response(response, version, 7)
         frame = left if isinstance(left, bytes) else b"".join(map(bytes, left))
         correlation_id, seen = decode_response(RESPONSES[key], version, memoryview(frame)[4:])
 
         assert (7, len(frame) - 4) == (correlation_id, int.from_bytes(frame[:4], "big"))
-        assert encode(seen, version) == encode(answer, version)
+        assert encode(seen, version) == encode(response, version)

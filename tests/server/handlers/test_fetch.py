@@ -28,8 +28,8 @@ def batch(*values: bytes, **options) -> bytes:
 
 
 def produce(client, topic, *values: bytes, partition: int = 0) -> int:
-    answer = client.ask(produce_request(topic, batch(*values), partition=partition), 9)
-    [data] = answer.responses[0].partition_responses
+    response = client.ask(produce_request(topic, batch(*values), partition=partition), 9)
+    [data] = response.responses[0].partition_responses
     assert data.error_code == 0
     return data.base_offset
 
@@ -63,15 +63,15 @@ def test_whole_batches_are_sent_in_every_version(client, topic, version):
     topic_id = client.create(topic)
     fill(client, topic)
 
-    answer = client.ask(fetch_request(topic if version < 13 else topic_id), version)
+    response = client.ask(fetch_request(topic if version < 13 else topic_id), version)
 
-    data = data_of(answer)
-    assert (0, 0) == (answer.error_code, data.error_code)
+    data = data_of(response)
+    assert (0, 0) == (response.error_code, data.error_code)
     assert [(0, 1), (2, 4), (5, 5)] == offsets(data)
     assert (6, 6) == (data.high_watermark, data.last_stable_offset)
     assert (0 if version >= 5 else -1) == data.log_start_offset
     assert -1 == data.preferred_read_replica
-    assert 0 == answer.throttle_time_ms
+    assert 0 == response.throttle_time_ms
 
 
 @pytest.mark.parametrize(("offset", "first"), [(0, 0), (1, 0), (2, 2), (3, 2), (4, 2), (5, 5)])
@@ -113,7 +113,7 @@ def test_the_whole_answer_is_bounded_and_the_first_partition_gets_its_batch(clie
         FetchPartition(partition=index, fetch_offset=0, partition_max_bytes=1 << 20) for index in (2, 0, 1)
     ]
 
-    answer = client.ask(
+    response = client.ask(
         FetchRequest(
             max_wait_ms=0, min_bytes=1, max_bytes=1500, topics=[FetchTopic(topic=topic, partitions=asked)]
         ),
@@ -121,7 +121,7 @@ def test_the_whole_answer_is_bounded_and_the_first_partition_gets_its_batch(clie
     )
 
     assert [(2, True), (0, False), (1, False)] == [
-        (data.partition_index, bool(data.records)) for data in answer.responses[0].partitions
+        (data.partition_index, bool(data.records)) for data in response.responses[0].partitions
     ]
 
 
@@ -174,10 +174,10 @@ def test_below_the_log_start_is_out_of_range(client, topic):
 
 def delete_records(client, topic, offset):
     asked = [DeleteRecordsPartition(partition_index=0, offset=offset)]
-    answer = client.ask(
+    response = client.ask(
         DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=topic, partitions=asked)], timeout_ms=5000), 2
     )
-    assert 0 == answer.topics[0].partitions[0].error_code
+    assert 0 == response.topics[0].partitions[0].error_code
 
 
 @pytest.mark.parametrize(
@@ -242,12 +242,14 @@ def test_one_partitions_error_does_not_keep_the_others_back(client, topic):
     fill(client, topic)
     asked = [FetchPartition(partition=index, fetch_offset=0, partition_max_bytes=1 << 20) for index in (9, 0)]
 
-    answer = client.ask(
+    response = client.ask(
         FetchRequest(max_wait_ms=LONG_MS, min_bytes=1, topics=[FetchTopic(topic=topic, partitions=asked)]), 12
     )
 
-    assert {9: 3, 0: 0} == {data.partition_index: data.error_code for data in answer.responses[0].partitions}
-    assert 1 == sum(bool(data.records) for data in answer.responses[0].partitions)
+    assert {9: 3, 0: 0} == {
+        data.partition_index: data.error_code for data in response.responses[0].partitions
+    }
+    assert 1 == sum(bool(data.records) for data in response.responses[0].partitions)
 
 
 # -- waiting
@@ -314,9 +316,9 @@ def test_deleting_the_topic_wakes_its_readers(connect, topic):
 
 
 def test_a_fetch_without_partitions_is_answered_at_once(client):
-    answer = client.ask(FetchRequest(max_wait_ms=LONG_MS, min_bytes=1, topics=[]), 12)
+    response = client.ask(FetchRequest(max_wait_ms=LONG_MS, min_bytes=1, topics=[]), 12)
 
-    assert ([], 0) == (answer.responses, answer.error_code)
+    assert ([], 0) == (response.responses, response.error_code)
 
 
 # -- sessions (KIP-227)
@@ -338,15 +340,15 @@ def session_request(topic, session_id, epoch, *partitions, forgotten=(), offset=
     )
 
 
-def indexes(answer) -> list[int]:
-    return sorted(data.partition_index for topic in answer.responses for data in topic.partitions)
+def indexes(response) -> list[int]:
+    return sorted(data.partition_index for topic in response.responses for data in topic.partitions)
 
 
 def open_session(client, topic, *partitions, version=12) -> int:
-    answer = client.ask(session_request(topic, 0, 0, *partitions), version)
-    assert (0, list(partitions)) == (answer.error_code, indexes(answer))
-    assert answer.session_id > 0
-    return answer.session_id
+    response = client.ask(session_request(topic, 0, 0, *partitions), version)
+    assert (0, list(partitions)) == (response.error_code, indexes(response))
+    assert response.session_id > 0
+    return response.session_id
 
 
 @pytest.mark.parametrize("version", [7, 12, 13, 18])
@@ -418,8 +420,8 @@ def test_a_session_waits_for_any_of_its_partitions(connect, topic, version):
 
     produce(writer, topic, b"a", partition=2)
 
-    answer = reader.receive()
-    assert (session, [2], [(0, 0)]) == (answer.session_id, indexes(answer), offsets(data_of(answer)))
+    response = reader.receive()
+    assert (session, [2], [(0, 0)]) == (response.session_id, indexes(response), offsets(data_of(response)))
     assert [] == indexes(reader.ask(session_request(name, session, 2, 2, offset=1), version))
 
 
@@ -429,9 +431,9 @@ def test_a_partition_that_joins_a_session_is_named_in_the_first_answer_even_afte
     produce(client, topic, b"a", partition=1)
     session = open_session(client, topic, 0)
 
-    answer = client.ask(session_request(topic, session, 1, 1, offset=1, max_wait_ms=50), 12)
+    response = client.ask(session_request(topic, session, 1, 1, offset=1, max_wait_ms=50), 12)
 
-    data = data_of(answer)
+    data = data_of(response)
     assert (1, 1, 0, b"") == (
         data.partition_index,
         data.high_watermark,
@@ -484,11 +486,11 @@ def test_a_session_that_is_not_there_is_not_found(client, topic):
     client.create(topic)
 
     for session, epoch in ((12345, 1), (0, 5), (0, -7)):
-        answer = client.ask(session_request(topic, session, epoch, 0), 12)
+        response = client.ask(session_request(topic, session, epoch, 0), 12)
         assert (ErrorCode.FETCH_SESSION_ID_NOT_FOUND, 0, []) == (
-            answer.error_code,
-            answer.session_id,
-            answer.responses,
+            response.error_code,
+            response.session_id,
+            response.responses,
         )
 
 
@@ -497,9 +499,9 @@ def test_another_epoch_than_the_next_is_invalid_and_changes_nothing(client, topi
     client.create(topic)
     session = open_session(client, topic, 0)
 
-    answer = client.ask(session_request(topic, session, epoch), 12)
+    response = client.ask(session_request(topic, session, epoch), 12)
 
-    assert (ErrorCode.INVALID_FETCH_SESSION_EPOCH, 0) == (answer.error_code, answer.session_id)
+    assert (ErrorCode.INVALID_FETCH_SESSION_EPOCH, 0) == (response.error_code, response.session_id)
     assert 0 == client.ask(session_request(topic, session, 1), 12).error_code
 
 
@@ -509,9 +511,9 @@ def test_a_session_does_not_change_between_names_and_ids(client, topic, before, 
     names = {12: topic, 13: topic_id}
     session = open_session(client, names[before], 0, version=before)
 
-    answer = client.ask(session_request(names[after], session, 1), after)
+    response = client.ask(session_request(names[after], session, 1), after)
 
-    assert (ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR, 0) == (answer.error_code, answer.session_id)
+    assert (ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR, 0) == (response.error_code, response.session_id)
     assert 0 == client.ask(session_request(names[before], session, 1), before).error_code
 
 
@@ -530,9 +532,9 @@ def test_a_full_request_may_open_the_next_session(client, topic):
     client.create(topic)
     first = open_session(client, topic, 0)
 
-    answer = client.ask(session_request(topic, first, 0, 0), 12)
+    response = client.ask(session_request(topic, first, 0, 0), 12)
 
-    assert answer.session_id not in (0, first)
+    assert response.session_id not in (0, first)
     assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == client.ask(session_request(topic, first, 1), 12).error_code
 
 
@@ -540,21 +542,21 @@ def test_a_session_without_partitions_ends(client, topic):
     client.create(topic)
     session = open_session(client, topic, 0)
 
-    answer = client.ask(session_request(topic, session, 1, forgotten=[0]), 12)
+    response = client.ask(session_request(topic, session, 1, forgotten=[0]), 12)
 
-    assert (0, 0) == (answer.error_code, answer.session_id)
+    assert (0, 0) == (response.error_code, response.session_id)
     again = client.ask(session_request(topic, session, 2), 12)
     assert ErrorCode.FETCH_SESSION_ID_NOT_FOUND == again.error_code
 
 
 def test_a_partition_with_an_error_is_told_every_time(client, topic):
     client.create(topic)
-    open_answer = client.ask(session_request(topic, 0, 0, 0, 9), 12)
-    session = open_answer.session_id
+    open_response = client.ask(session_request(topic, 0, 0, 0, 9), 12)
+    session = open_response.session_id
 
     for epoch in (1, 2):
-        answer = client.ask(session_request(topic, session, epoch), 12)
-        assert [9] == indexes(answer)
+        response = client.ask(session_request(topic, session, epoch), 12)
+        assert [9] == indexes(response)
 
 
 def test_records_take_turns_among_partitions_of_a_session(client, topic):

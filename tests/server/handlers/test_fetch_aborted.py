@@ -43,14 +43,14 @@ class Consumer:
             topics=[FetchTopic(topic="t", partitions=asked)],
             **fields,
         )
-        self.answer = self.house.begin(handle_fetch, self.house.call(12), request)
+        self.response = self.house.begin(handle_fetch, self.house.call(12), request)
         return self.received()
 
     def received(self):
         """Return the number of aborted transactions that the response names for each partition; None: it waits."""
         for _ in range(20):
             self.house.step()
-        response = self.answer.response if isinstance(self.answer, Slot) else self.answer
+        response = self.response.response if isinstance(self.response, Slot) else self.response
         if response is None:
             return None
         if response.session_id:

@@ -40,12 +40,12 @@ def house(groups: FakeGroups) -> InMemoryBroker:
 
 @pytest.mark.parametrize("version", range(6))
 async def test_all_groups_are_listed_without_filters(house, version):
-    answer = await house.ask(handle_list_groups, ListGroupsRequest(), version=version)
+    response = await house.ask(handle_list_groups, ListGroupsRequest(), version=version)
 
     assert [("stable", "consumer", "Stable", "classic"), ("empty", "", "Empty", "classic")] == [
-        (each.group_id, each.protocol_type, each.group_state, each.group_type) for each in answer.groups[:2]
+        (each.group_id, each.protocol_type, each.group_state, each.group_type) for each in response.groups[:2]
     ]
-    encode_body(answer, version)
+    encode_body(response, version)
 
 
 @pytest.mark.parametrize(
@@ -61,19 +61,19 @@ async def test_all_groups_are_listed_without_filters(house, version):
     ],
 )
 async def test_filters_take_any_case_and_unknown_names_match_nothing(house, states, kinds, expected):
-    answer = await house.ask(
+    response = await house.ask(
         handle_list_groups, ListGroupsRequest(states_filter=states, types_filter=kinds), version=5
     )
 
-    assert (0, expected) == (answer.error_code, [each.group_id for each in answer.groups])
+    assert (0, expected) == (response.error_code, [each.group_id for each in response.groups])
 
 
 async def test_groups_are_not_listed_while_some_are_loaded(house, groups):
     groups.listed = (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, [])
 
-    answer = await house.ask(handle_list_groups, ListGroupsRequest(), version=5)
+    response = await house.ask(handle_list_groups, ListGroupsRequest(), version=5)
 
-    assert (14, []) == (answer.error_code, answer.groups)
+    assert (14, []) == (response.error_code, response.groups)
 
 
 @pytest.mark.parametrize("version", range(7))
@@ -81,9 +81,11 @@ async def test_a_group_is_described_with_its_members(house, groups, version):
     member = MemberView("me", "i", "client", "/10.0.0.1", b"topics", b"partitions")
     groups.described["group"] = Described(ErrorCode.NONE, "Stable", "consumer", "range", (member,))
 
-    answer = await house.ask(handle_describe_groups, DescribeGroupsRequest(groups=["group"]), version=version)
+    response = await house.ask(
+        handle_describe_groups, DescribeGroupsRequest(groups=["group"]), version=version
+    )
 
-    [group] = answer.groups
+    [group] = response.groups
     assert (0, "group", "Stable", "consumer", "range", NOT_ASKED) == (
         group.error_code,
         group.group_id,
@@ -100,7 +102,7 @@ async def test_a_group_is_described_with_its_members(house, groups, version):
         one.member_metadata,
         one.member_assignment,
     )
-    encode_body(answer, version)
+    encode_body(response, version)
 
 
 # READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS
@@ -118,25 +120,25 @@ OPERATIONS = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11
 async def test_q44_an_unknown_group_is_dead_and_from_v6_on_an_error(house, version, expected):
     request = DescribeGroupsRequest(groups=["nobody"], include_authorized_operations=version >= 3)
 
-    answer = await house.ask(handle_describe_groups, request, version=version)
+    response = await house.ask(handle_describe_groups, request, version=version)
 
-    [group] = answer.groups
+    [group] = response.groups
     assert expected == (
         group.error_code,
         group.group_state,
         group.error_message,
         group.authorized_operations,
     )
-    encode_body(answer, version)
+    encode_body(response, version)
 
 
 async def test_a_group_that_is_named_too_often_is_not_described(house, groups):
     request = DescribeGroupsRequest(groups=["group"] * 11 + ["nobody"], include_authorized_operations=True)
 
-    answer = await house.ask(handle_describe_groups, request, version=5)
+    response = await house.ask(handle_describe_groups, request, version=5)
 
     assert [(42, "", [])] * 11 + [(0, "Dead", [])] == [
-        (group.error_code, group.group_state, group.members) for group in answer.groups
+        (group.error_code, group.group_state, group.members) for group in response.groups
     ]
 
 
@@ -144,18 +146,18 @@ async def test_a_groups_operations_are_told_where_asked_for(house, groups):
     groups.described["group"] = Described(ErrorCode.NONE, "Empty")
     request = DescribeGroupsRequest(groups=["group"], include_authorized_operations=True)
 
-    answer = await house.ask(handle_describe_groups, request, version=6)
+    response = await house.ask(handle_describe_groups, request, version=6)
 
-    assert [OPERATIONS] == [group.authorized_operations for group in answer.groups]
+    assert [OPERATIONS] == [group.authorized_operations for group in response.groups]
 
 
 @pytest.mark.parametrize("version", range(3))
 async def test_groups_are_deleted_one_by_one_and_each_name_once(house, groups, version):
     groups.errors = {"full": ErrorCode.NON_EMPTY_GROUP}
 
-    answer = await house.ask(
+    response = await house.ask(
         handle_delete_groups, DeleteGroupsRequest(groups_names=["a", "full", "a"]), version=version
     )
 
-    assert [("a", 0), ("full", 68)] == [(each.group_id, each.error_code) for each in answer.results]
-    encode_body(answer, version)
+    assert [("a", 0), ("full", 68)] == [(each.group_id, each.error_code) for each in response.results]
+    encode_body(response, version)

@@ -68,7 +68,7 @@ def join(**fields) -> JoinGroupRequest:
 
 @pytest.mark.parametrize(("version", "expected"), [(0, 10_000), (1, 60_000), (9, 60_000)])
 async def test_the_rebalance_timeout_of_v0_is_its_sessions(house, groups, version, expected):
-    groups.answer = REFUSED
+    groups.response = REFUSED
 
     await house.ask(handle_join_group, join(), version=version)
 
@@ -82,7 +82,7 @@ async def test_the_rebalance_timeout_of_v0_is_its_sessions(house, groups, versio
 async def test_new_members_need_an_id_from_v4_and_leaders_skip_from_v9(
     house, groups, version, needs_id, may_skip
 ):
-    groups.answer = REFUSED
+    groups.response = REFUSED
 
     await house.ask(handle_join_group, join(), version=version)
 
@@ -90,7 +90,7 @@ async def test_new_members_need_an_id_from_v4_and_leaders_skip_from_v9(
 
 
 async def test_a_join_passes_the_client_id_and_host_to_the_group(house, groups):
-    groups.answer = REFUSED
+    groups.response = REFUSED
 
     await house.ask(handle_join_group, join(group_instance_id="i", reason=None), version=9)
 
@@ -107,7 +107,7 @@ async def test_a_join_passes_the_client_id_and_host_to_the_group(house, groups):
 
 
 async def test_a_null_client_id_becomes_an_empty_one(house, groups):
-    groups.answer = REFUSED
+    groups.response = REFUSED
 
     await house.ask(handle_join_group, join(), version=9, client_id=None)
 
@@ -116,31 +116,31 @@ async def test_a_null_client_id_becomes_an_empty_one(house, groups):
 
 @pytest.mark.parametrize(("version", "expected"), [(0, ""), (6, ""), (7, None), (9, None)])
 async def test_no_protocol_is_empty_before_v7_and_null_from_then_on(house, groups, version, expected):
-    groups.answer = JoinResult(ErrorCode.MEMBER_ID_REQUIRED, "me-1")
+    groups.response = JoinResult(ErrorCode.MEMBER_ID_REQUIRED, "me-1")
 
-    answer = await house.ask(handle_join_group, join(), version=version)
+    response = await house.ask(handle_join_group, join(), version=version)
 
-    assert (79, "me-1", expected) == (answer.error_code, answer.member_id, answer.protocol_name)
-    encode_body(answer, version)
+    assert (79, "me-1", expected) == (response.error_code, response.member_id, response.protocol_name)
+    encode_body(response, version)
 
 
 @pytest.mark.parametrize("version", range(10))
 async def test_the_leader_gets_the_members(house, groups, version):
     members = (("me", None, b"topics"), ("you", "i", b"others"))
-    groups.answer = JoinResult(ErrorCode.NONE, "me", 3, "consumer", "range", "me", False, members)
+    groups.response = JoinResult(ErrorCode.NONE, "me", 3, "consumer", "range", "me", False, members)
 
-    answer = await house.ask(handle_join_group, join(), version=version)
+    response = await house.ask(handle_join_group, join(), version=version)
 
     assert (0, 3, "range", "me") == (
-        answer.error_code,
-        answer.generation_id,
-        answer.protocol_name,
-        answer.leader,
+        response.error_code,
+        response.generation_id,
+        response.protocol_name,
+        response.leader,
     )
     assert [("me", b"topics"), ("you", b"others")] == [
-        (each.member_id, each.metadata) for each in answer.members
+        (each.member_id, each.metadata) for each in response.members
     ]
-    encode_body(answer, version)
+    encode_body(response, version)
 
 
 async def test_a_join_is_answered_when_the_group_says_so(house, groups):
@@ -173,9 +173,9 @@ async def test_a_lost_connection_leaves_nothing_behind(house, groups):
 async def test_q41_a_session_timeout_out_of_range_is_refused_before_the_group_is_asked(
     house, groups, milliseconds, version
 ):
-    answer = await house.ask(handle_join_group, join(session_timeout_ms=milliseconds), version=version)
+    response = await house.ask(handle_join_group, join(session_timeout_ms=milliseconds), version=version)
 
-    assert (ErrorCode.INVALID_SESSION_TIMEOUT, "me") == (answer.error_code, answer.member_id)
+    assert (ErrorCode.INVALID_SESSION_TIMEOUT, "me") == (response.error_code, response.member_id)
     assert [] == groups.asked
 
 
@@ -184,7 +184,7 @@ async def test_q41_a_session_timeout_out_of_range_is_refused_before_the_group_is
 
 @pytest.mark.parametrize("version", range(6))
 async def test_assignments_go_to_the_group_and_ones_own_comes_back(house, groups, version):
-    groups.answer = SyncResult(ErrorCode.NONE, "consumer", "range", b"mine")
+    groups.response = SyncResult(ErrorCode.NONE, "consumer", "range", b"mine")
     named = {"protocol_type": "consumer", "protocol_name": "range"} if version >= 5 else {}
     request = SyncGroupRequest(
         group_id="group",
@@ -194,7 +194,7 @@ async def test_assignments_go_to_the_group_and_ones_own_comes_back(house, groups
         **named,
     )
 
-    answer = await house.ask(handle_sync_group, request, version=version)
+    response = await house.ask(handle_sync_group, request, version=version)
 
     event = groups.event
     assert (3, "me", None, (("me", b"mine"),)) == (
@@ -203,8 +203,8 @@ async def test_assignments_go_to_the_group_and_ones_own_comes_back(house, groups
         event.instance_id,
         event.assignments,
     )
-    assert (0, b"mine") == (answer.error_code, answer.assignment)
-    encode_body(answer, version)
+    assert (0, b"mine") == (response.error_code, response.assignment)
+    encode_body(response, version)
 
 
 @pytest.mark.parametrize("missing", ["protocol_type", "protocol_name"])
@@ -216,9 +216,9 @@ async def test_sync_from_v5_on_names_type_and_protocol(house, groups, missing):
         **{"protocol_type": "consumer", "protocol_name": "range", missing: None},
     )
 
-    answer = await house.ask(handle_sync_group, request, version=5)
+    response = await house.ask(handle_sync_group, request, version=5)
 
-    assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == answer.error_code
+    assert ErrorCode.INCONSISTENT_GROUP_PROTOCOL == response.error_code
     assert [] == groups.asked
 
 
@@ -227,23 +227,23 @@ async def test_sync_from_v5_on_names_type_and_protocol(house, groups, missing):
 
 @pytest.mark.parametrize("code", [ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.NOT_COORDINATOR])
 async def test_a_heartbeat_returns_the_groups_result(house, groups, code):
-    groups.answer = HeartbeatResult(code)
+    groups.response = HeartbeatResult(code)
     request = HeartbeatRequest(group_id="group", generation_id=3, member_id="me", group_instance_id="i")
 
-    answer = await house.ask(handle_heartbeat, request, version=3)
+    response = await house.ask(handle_heartbeat, request, version=3)
 
-    assert code == answer.error_code
+    assert code == response.error_code
     assert (3, "me", "i") == (groups.event.generation, groups.event.member_id, groups.event.instance_id)
 
 
 async def test_a_heartbeat_succeeds_while_the_group_is_loading(house, groups):
-    groups.answer = HeartbeatResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+    groups.response = HeartbeatResult(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 
-    answer = await house.ask(
+    response = await house.ask(
         handle_heartbeat, HeartbeatRequest(group_id="group", generation_id=3, member_id="me"), version=4
     )
 
-    assert ErrorCode.NONE == answer.error_code
+    assert ErrorCode.NONE == response.error_code
 
 
 # -- LeaveGroup
@@ -251,20 +251,20 @@ async def test_a_heartbeat_succeeds_while_the_group_is_loading(house, groups):
 
 @pytest.mark.parametrize("version", (0, 1, 2))
 async def test_before_v3_one_member_leaves_and_its_error_is_the_answers(house, groups, version):
-    groups.answer = LeaveResult(ErrorCode.NONE, (("me", None, ErrorCode.UNKNOWN_MEMBER_ID),))
+    groups.response = LeaveResult(ErrorCode.NONE, (("me", None, ErrorCode.UNKNOWN_MEMBER_ID),))
 
-    answer = await house.ask(
+    response = await house.ask(
         handle_leave_group, LeaveGroupRequest(group_id="group", member_id="me"), version=version
     )
 
     assert (LeavingMember("me", None),) == groups.event.members
-    assert ErrorCode.UNKNOWN_MEMBER_ID == answer.error_code
-    encode_body(answer, version)
+    assert ErrorCode.UNKNOWN_MEMBER_ID == response.error_code
+    encode_body(response, version)
 
 
 @pytest.mark.parametrize("version", (3, 4, 5))
 async def test_from_v3_on_many_members_leave_and_each_is_answered(house, groups, version):
-    groups.answer = LeaveResult(
+    groups.response = LeaveResult(
         ErrorCode.NONE, (("me", None, ErrorCode.NONE), ("", "i", ErrorCode.UNKNOWN_MEMBER_ID))
     )
     members = [
@@ -272,7 +272,7 @@ async def test_from_v3_on_many_members_leave_and_each_is_answered(house, groups,
         MemberIdentity(member_id="", group_instance_id="i"),
     ]
 
-    answer = await house.ask(
+    response = await house.ask(
         handle_leave_group, LeaveGroupRequest(group_id="group", members=members), version=version
     )
 
@@ -281,19 +281,19 @@ async def test_from_v3_on_many_members_leave_and_each_is_answered(house, groups,
         LeavingMember("", "i"),
     ) == groups.event.members
     assert (0, [("me", None, 0), ("", "i", 25)]) == (
-        answer.error_code,
-        [(each.member_id, each.group_instance_id, each.error_code) for each in answer.members],
+        response.error_code,
+        [(each.member_id, each.group_instance_id, each.error_code) for each in response.members],
     )
-    encode_body(answer, version)
+    encode_body(response, version)
 
 
 @pytest.mark.parametrize("version", (0, 3))
 async def test_leaving_a_group_that_is_not_here_is_refused_as_a_whole(house, groups, version):
-    groups.answer = LeaveResult(ErrorCode.NOT_COORDINATOR)
+    groups.response = LeaveResult(ErrorCode.NOT_COORDINATOR)
 
-    answer = await house.ask(handle_leave_group, LeaveGroupRequest(group_id="group"), version=version)
+    response = await house.ask(handle_leave_group, LeaveGroupRequest(group_id="group"), version=version)
 
-    assert ErrorCode.NOT_COORDINATOR == answer.error_code
+    assert ErrorCode.NOT_COORDINATOR == response.error_code
 
 
 # -- all of them
@@ -310,8 +310,8 @@ async def test_leaving_a_group_that_is_not_here_is_refused_as_a_whole(house, gro
     ],
 )
 async def test_members_need_a_group_with_a_name(house, groups, handler, request_, version):
-    answer = await house.ask(handler, request_, version=version)
+    response = await house.ask(handler, request_, version=version)
 
-    assert ErrorCode.INVALID_GROUP_ID == answer.error_code
+    assert ErrorCode.INVALID_GROUP_ID == response.error_code
     assert [] == groups.asked
-    encode_body(answer, version)
+    encode_body(response, version)

@@ -27,9 +27,9 @@ async def ask(house, epoch, *, current=-1, topic="t", partition=0, version=4):
     asked = OffsetForLeaderPartition(partition=partition, current_leader_epoch=current, leader_epoch=epoch)
     request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic=topic, partitions=[asked])])
     response = await house.ask(handle_offset_for_leader_epoch, request, version=version)
-    [[answer]] = [each.partitions for each in response.topics]
-    assert partition == answer.partition
-    return answer.error_code, answer.leader_epoch, answer.end_offset
+    [[partition_response]] = [each.partitions for each in response.topics]
+    assert partition == partition_response.partition
+    return partition_response.error_code, partition_response.leader_epoch, partition_response.end_offset
 
 
 @pytest.mark.parametrize("version", [2, 3, 4])
@@ -40,7 +40,7 @@ async def test_an_epoch_ends_where_the_next_begins(house, version):
         raise_epoch(house, epoch)
         house.produce("t", *values)
 
-    answers = {epoch: await ask(house, epoch, version=version) for epoch in range(-1, 9)}
+    responses = {epoch: await ask(house, epoch, version=version) for epoch in range(-1, 9)}
 
     assert {
         -1: (0, -1, -1),
@@ -53,7 +53,7 @@ async def test_an_epoch_ends_where_the_next_begins(house, version):
         6: (0, 5, 5),
         7: (0, 7, 6),
         8: (0, -1, -1),
-    } == answers
+    } == responses
 
 
 async def test_the_current_epoch_counts_before_it_has_records(house):

@@ -48,8 +48,12 @@ def fence(house: InMemoryBroker, broker: int) -> None:
 async def test_produce_names_the_leader_and_its_address(house, version):
     response = await house.ask(handle_produce, producing(house, "t", version), version=version)
 
-    [answer] = response.responses[0].partition_responses
-    assert (MOVED, 2, SECOND) == (answer.error_code, answer.current_leader.leader_id, addresses(response))
+    [partition_response] = response.responses[0].partition_responses
+    assert (MOVED, 2, SECOND) == (
+        partition_response.error_code,
+        partition_response.current_leader.leader_id,
+        addresses(response),
+    )
     assert 0 == len(house.partitions)
 
 
@@ -57,7 +61,7 @@ def test_produce_of_a_version_without_the_field_is_answered_with_the_error_alone
     wire = Stand(house).wire()
     wire.arrive(*pieces(producing(house, "t"), 9))
 
-    response = decode_response(produce.ProduceResponse, 9, memoryview(wire.answers()[0]))[1]
+    response = decode_response(produce.ProduceResponse, 9, memoryview(wire.responses()[0]))[1]
     assert MOVED == response.responses[0].partition_responses[0].error_code
 
 
@@ -111,8 +115,12 @@ async def test_a_fenced_broker_takes_no_records_and_names_no_leader_until_it_is_
     fence(house, NODE)
 
     response = await house.ask(handle_produce, producing(house, "own"), version=12)
-    [answer] = response.responses[0].partition_responses
-    assert (MOVED, None, []) == (answer.error_code, answer.current_leader, addresses(response))
+    [partition_response] = response.responses[0].partition_responses
+    assert (MOVED, None, []) == (
+        partition_response.error_code,
+        partition_response.current_leader,
+        addresses(response),
+    )
 
     house.do(UnfenceBroker(NODE, house.state.brokers[NODE].epoch))
     response = await house.ask(handle_produce, producing(house, "own"), version=12)
@@ -129,7 +137,9 @@ def test_waiting_and_later_requests_name_the_new_leader(house):
     fence(house, NODE)
     wire.arrive(*request)
 
-    responses = [decode_response(produce.ProduceResponse, 12, memoryview(each))[1] for each in wire.answers()]
+    responses = [
+        decode_response(produce.ProduceResponse, 12, memoryview(each))[1] for each in wire.responses()
+    ]
     assert [(MOVED, SECOND)] * 3 == [
         (each.responses[0].partition_responses[0].error_code, addresses(each)) for each in responses
     ]

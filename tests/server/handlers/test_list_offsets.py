@@ -35,8 +35,8 @@ def fill(client, topic) -> None:
     """Offsets 0-1 at 0 h and 3 h, 2-3 at 1 h and 2 h, 4 at 2 h."""
     for hours in ((0, 3), (1, 2), (2,)):
         records = build_batch([record(b"x", timestamp=BASE + hour * HOUR) for hour in hours])
-        answer = client.ask(produce_request(topic, records), 9)
-        assert 0 == answer.responses[0].partition_responses[0].error_code
+        response = client.ask(produce_request(topic, records), 9)
+        assert 0 == response.responses[0].partition_responses[0].error_code
 
 
 def ask(client, topic, timestamp, version=11, *, partition=0, epoch=-1, isolation_level=0):
@@ -54,12 +54,12 @@ def ask(client, topic, timestamp, version=11, *, partition=0, epoch=-1, isolatio
             )
         ],
     )
-    [answer] = client.ask(request, version).topics[0].partitions
-    return answer
+    [response] = client.ask(request, version).topics[0].partitions
+    return response
 
 
-def found(answer) -> tuple[int, int, int]:
-    return answer.error_code, answer.offset, answer.timestamp
+def found(response) -> tuple[int, int, int]:
+    return response.error_code, response.offset, response.timestamp
 
 
 @pytest.mark.parametrize("version", range(1, 12))
@@ -70,7 +70,7 @@ def test_ends_and_times_are_found_in_every_version(client, topic, version):
     latest, earliest, at = (ask(client, topic, time, version) for time in (LATEST, EARLIEST, BASE + HOUR))
 
     assert [(0, 5, -1), (0, 0, -1), (0, 1, BASE + 3 * HOUR)] == list(map(found, (latest, earliest, at)))
-    assert [0 if version >= 4 else -1] * 3 == [answer.leader_epoch for answer in (latest, earliest, at)]
+    assert [0 if version >= 4 else -1] * 3 == [response.leader_epoch for response in (latest, earliest, at)]
 
 
 @pytest.mark.parametrize(
@@ -87,9 +87,9 @@ def test_a_time_gives_the_first_record_that_is_not_older(client, topic, hours, e
     client.create(topic)
     fill(client, topic)
 
-    answer = ask(client, topic, BASE + int(hours * HOUR))
+    response = ask(client, topic, BASE + int(hours * HOUR))
 
-    assert (0, *expected) == found(answer)
+    assert (0, *expected) == found(response)
 
 
 def test_the_largest_time_is_found(client, topic):
@@ -146,9 +146,9 @@ def test_lookups_of_tiered_offsets_find_none(client, topic, time):
 def test_a_special_time_is_not_there_before_its_version(client, topic, time, first):
     client.create(topic)
 
-    answers = [ask(client, topic, time, version).error_code for version in (first - 1, first)]
+    responses = [ask(client, topic, time, version).error_code for version in (first - 1, first)]
 
-    assert [ErrorCode.UNSUPPORTED_VERSION, 0] == answers
+    assert [ErrorCode.UNSUPPORTED_VERSION, 0] == responses
 
 
 @pytest.mark.parametrize(
@@ -165,12 +165,12 @@ def test_an_empty_partition_has_ends_but_no_times(client, topic, time, expected)
 def test_a_partition_that_is_not_hosted_is_unknown(client, topic, partition):
     client.create(topic)
 
-    answers = [
+    responses = [
         ask(client, topic, LATEST, partition=partition),
         ask(client, f"{topic}-not", LATEST, partition=0),
     ]
 
-    assert [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1, -1)] * 2 == list(map(found, answers))
+    assert [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1, -1)] * 2 == list(map(found, responses))
 
 
 @pytest.mark.parametrize("time", [EARLIEST, EARLIEST_LOCAL])
@@ -179,8 +179,8 @@ def test_the_start_of_a_log_without_records_is_of_the_current_leader_epoch(tmp_p
         with Broker(data_dir=tmp_path) as broker, RawClient(address_of(broker.bootstrap_servers)) as client:
             if epoch == 0:
                 client.create(topic)
-            answer = ask(client, topic, time)
-            assert (0, 0, epoch) == (answer.error_code, answer.offset, answer.leader_epoch)
+            response = ask(client, topic, time)
+            assert (0, 0, epoch) == (response.error_code, response.offset, response.leader_epoch)
 
 
 @pytest.mark.parametrize(("epoch", "code"), [(-1, 0), (0, 0), (7, ErrorCode.UNKNOWN_LEADER_EPOCH)])
@@ -194,11 +194,11 @@ def test_a_partition_that_is_named_twice_is_refused(client, topic):
     client.create(topic)
     twice = [ListOffsetsPartition(partition_index=0, timestamp=LATEST)] * 2
 
-    answer = client.ask(
+    response = client.ask(
         ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=twice)]), 7
     )
 
-    assert {ErrorCode.INVALID_REQUEST} == {part.error_code for part in answer.topics[0].partitions}
+    assert {ErrorCode.INVALID_REQUEST} == {part.error_code for part in response.topics[0].partitions}
 
 
 def test_only_the_repeated_partition_of_a_long_list_is_refused(client, topic):

@@ -115,9 +115,11 @@ async def test_a_replica_is_confirmed_in_the_one_log_directory_and_in_no_other(h
     topics = [AlterReplicaLogDirTopic(name="t", partitions=[0, 1, 2])]
     dirs = [AlterReplicaLogDir(path=path, topics=topics) for path in (f"{house.directory.path}/", "/other")]
 
-    answer = await house.ask(handle_alter_replica_log_dirs, AlterReplicaLogDirsRequest(dirs=dirs), version=2)
+    response = await house.ask(
+        handle_alter_replica_log_dirs, AlterReplicaLogDirsRequest(dirs=dirs), version=2
+    )
 
     assert [
         [ErrorCode.NONE, ErrorCode.REPLICA_NOT_AVAILABLE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION],
         [ErrorCode.LOG_DIR_NOT_FOUND] * 3,
-    ] == [[each.error_code for each in topic.partitions] for topic in answer.results]
+    ] == [[each.error_code for each in topic.partitions] for topic in response.results]

@@ -41,12 +41,12 @@ async def metadata(house, topics, *, version=13, listener="PLAINTEXT", **fields)
     return await house.ask(handle_metadata, request, version=version, listener=listener)
 
 
-def names_of(answer):
-    return [topic.name for topic in answer.topics]
+def names_of(response):
+    return [topic.name for topic in response.topics]
 
 
-def codes_of(answer):
-    return {topic.name: topic.error_code for topic in answer.topics}
+def codes_of(response):
+    return {topic.name: topic.error_code for topic in response.topics}
 
 
 # Which topics
@@ -79,13 +79,13 @@ async def test_topics_come_in_the_order_asked_for_each_once(fixed):
 async def test_a_topic_lists_leader_and_replicas_of_each_partition(house):
     topic = house.create("t", partitions=2)
 
-    [answer] = (await metadata(house, named("t"))).topics
+    [response] = (await metadata(house, named("t"))).topics
 
     assert (ErrorCode.NONE, "t", topic.id.bytes, False) == (
-        answer.error_code,
-        answer.name,
-        answer.topic_id,
-        answer.is_internal,
+        response.error_code,
+        response.name,
+        response.topic_id,
+        response.is_internal,
     )
     assert [(0, 0, 1, 0, [1], [1], []), (0, 1, 1, 0, [1], [1], [])] == [
         (
@@ -97,7 +97,7 @@ async def test_a_topic_lists_leader_and_replicas_of_each_partition(house):
             each.isr_nodes,
             each.offline_replicas,
         )
-        for each in answer.partitions
+        for each in response.partitions
     ]
 
 
@@ -105,18 +105,18 @@ async def test_ids_are_looked_up_and_names_beside_them_ignored(house):
     topic = house.create("a")
     house.create("b")
 
-    answer = await metadata(house, by_id(topic.id.bytes) + named("b"), version=12)
+    response = await metadata(house, by_id(topic.id.bytes) + named("b"), version=12)
 
-    assert ["a"] == names_of(answer)
+    assert ["a"] == names_of(response)
 
 
 async def test_an_unknown_id_is_answered_without_a_name(house):
-    [answer] = (await metadata(house, by_id(UNKNOWN_ID))).topics
+    [response] = (await metadata(house, by_id(UNKNOWN_ID))).topics
 
     assert (ErrorCode.UNKNOWN_TOPIC_ID, None, UNKNOWN_ID) == (
-        answer.error_code,
-        answer.name,
-        answer.topic_id,
+        response.error_code,
+        response.name,
+        response.topic_id,
     )
 
 
@@ -124,17 +124,17 @@ async def test_an_unknown_id_is_answered_without_a_name(house):
 async def test_ids_before_v12_refuse_the_whole_request(house, version):
     topic = house.create("a")
 
-    answer = await metadata(house, by_id(topic.id.bytes), version=version)
+    response = await metadata(house, by_id(topic.id.bytes), version=version)
 
-    assert ([], None, -1) == (answer.brokers, answer.cluster_id, answer.controller_id)
-    assert {"": ErrorCode.INVALID_REQUEST} == codes_of(answer)
+    assert ([], None, -1) == (response.brokers, response.cluster_id, response.controller_id)
+    assert {"": ErrorCode.INVALID_REQUEST} == codes_of(response)
 
 
 async def test_neither_a_name_nor_an_id_refuses_the_whole_request(house):
-    answer = await metadata(house, [MetadataRequestTopic(name=None)])
+    response = await metadata(house, [MetadataRequestTopic(name=None)])
 
-    assert ErrorCode.INVALID_REQUEST == answer.error_code
-    assert {None: ErrorCode.INVALID_REQUEST} == codes_of(answer)
+    assert ErrorCode.INVALID_REQUEST == response.error_code
+    assert {None: ErrorCode.INVALID_REQUEST} == codes_of(response)
 
 
 async def test_internal_topics_are_marked(house):
@@ -179,8 +179,8 @@ async def test_brokers_are_told_with_the_address_of_the_listener(house):
     assert (CLUSTER_ID, NODE, ErrorCode.NONE) == (plain.cluster_id, plain.controller_id, plain.error_code)
 
 
-def addresses(answer):
-    return [(each.node_id, each.host, each.port, each.rack) for each in answer.brokers]
+def addresses(response):
+    return [(each.node_id, each.host, each.port, each.rack) for each in response.brokers]
 
 
 @pytest.mark.parametrize(
@@ -248,9 +248,9 @@ async def test_a_topic_made_again_is_not_answered_from_memory(house):
     house.delete_topic("t")
     again = house.create("t", partitions=2)
 
-    [answer] = (await metadata(house, named("t"))).topics
+    [response] = (await metadata(house, named("t"))).topics
 
-    assert (again.id.bytes, 2) == (answer.topic_id, len(answer.partitions))
+    assert (again.id.bytes, 2) == (response.topic_id, len(response.partitions))
 
 
 async def test_answers_of_deleted_topics_are_forgotten(house):
@@ -278,41 +278,41 @@ async def test_asking_for_one_topic_looks_at_that_topic_alone(house):
 async def test_a_missing_topic_is_created_and_answered_at_once(version):
     house = InMemoryBroker({"num.partitions": "3"})
 
-    answer = await metadata(house, named("new"), version=version)
+    response = await metadata(house, named("new"), version=version)
 
-    assert {"new": ErrorCode.NONE} == codes_of(answer)
-    assert 3 == len(answer.topics[0].partitions)
+    assert {"new": ErrorCode.NONE} == codes_of(response)
+    assert 3 == len(response.topics[0].partitions)
     assert ["new"] == list(house.state.topics)
 
 
 async def test_many_missing_topics_are_created_by_one_command(house):
     house.create("there")
 
-    answer = await metadata(house, named("a", "there", "b", "a"))
+    response = await metadata(house, named("a", "there", "b", "a"))
 
-    assert {"a": 0, "there": 0, "b": 0} == codes_of(answer)
+    assert {"a": 0, "there": 0, "b": 0} == codes_of(response)
     assert 1 == len(house.proposed)
 
 
 async def test_a_client_can_refuse_that_a_topic_is_created(house):
-    answer = await metadata(house, named("new"), allow_auto_topic_creation=False)
+    response = await metadata(house, named("new"), allow_auto_topic_creation=False)
 
-    assert {"new": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == codes_of(answer)
+    assert {"new": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == codes_of(response)
     assert [] == house.proposed
 
 
 async def test_a_broker_can_refuse_that_topics_are_created(fixed):
-    answer = await metadata(fixed, named("new"), version=1)
+    response = await metadata(fixed, named("new"), version=1)
 
-    assert {"new": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == codes_of(answer)
+    assert {"new": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION} == codes_of(response)
     assert [] == fixed.proposed
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a b", "a/b", "x" * 250, "é"])
 async def test_a_bad_name_is_no_topic_and_creates_none(house, name):
-    answer = await metadata(house, named(name, "good"))
+    response = await metadata(house, named(name, "good"))
 
-    assert {name: ErrorCode.INVALID_TOPIC_EXCEPTION, "good": ErrorCode.NONE} == codes_of(answer)
+    assert {name: ErrorCode.INVALID_TOPIC_EXCEPTION, "good": ErrorCode.NONE} == codes_of(response)
 
 
 @pytest.mark.parametrize(
@@ -335,9 +335,9 @@ async def test_the_topic_of_the_groups_is_created_with_configs_of_its_own(house)
 async def test_a_name_that_collides_is_refused_for_good(house):
     house.create("a.b")
 
-    answer = await metadata(house, named("a_b"))
+    response = await metadata(house, named("a_b"))
 
-    assert {"a_b": ErrorCode.INVALID_TOPIC_EXCEPTION} == codes_of(answer)
+    assert {"a_b": ErrorCode.INVALID_TOPIC_EXCEPTION} == codes_of(response)
 
 
 async def test_a_replication_factor_that_cannot_be_had_is_named():
@@ -353,9 +353,9 @@ async def test_a_topic_that_somebody_else_creates_meanwhile_is_answered(house):
 
     house.services = house.services_with(propose=overtaken)
 
-    answer = await metadata(house, named("t"))
+    response = await metadata(house, named("t"))
 
-    assert [(ErrorCode.NONE, 5)] == [(topic.error_code, len(topic.partitions)) for topic in answer.topics]
+    assert [(ErrorCode.NONE, 5)] == [(topic.error_code, len(topic.partitions)) for topic in response.topics]
 
 
 async def test_a_creation_that_is_not_decided_tells_the_client_to_retry(house):
@@ -368,9 +368,9 @@ async def test_a_creation_that_is_not_decided_tells_the_client_to_retry(house):
 
 
 async def test_an_unknown_name_is_answered_with_its_operations(fixed):
-    answer = await metadata(fixed, named("no"), include_topic_authorized_operations=True)
+    response = await metadata(fixed, named("no"), include_topic_authorized_operations=True)
 
-    assert [3576] == [topic.topic_authorized_operations for topic in answer.topics]
+    assert [3576] == [topic.topic_authorized_operations for topic in response.topics]
 
 
 # DescribeCluster
@@ -383,17 +383,17 @@ async def describe_cluster(house, *, version=2, listener="PLAINTEXT", **fields):
 
 @pytest.mark.parametrize("version", range(3))
 async def test_the_cluster_is_described(house, version):
-    answer = await describe_cluster(house, version=version, include_cluster_authorized_operations=True)
+    response = await describe_cluster(house, version=version, include_cluster_authorized_operations=True)
 
     assert (ErrorCode.NONE, None, CLUSTER_ID, NODE, 8096) == (
-        answer.error_code,
-        answer.error_message,
-        answer.cluster_id,
-        answer.controller_id,
-        answer.cluster_authorized_operations,
+        response.error_code,
+        response.error_message,
+        response.cluster_id,
+        response.controller_id,
+        response.cluster_authorized_operations,
     )
     assert [(1, PLAIN.host, PLAIN.port, None)] == [
-        (each.broker_id, each.host, each.port, each.rack) for each in answer.brokers
+        (each.broker_id, each.host, each.port, each.rack) for each in response.brokers
     ]
 
 
@@ -412,13 +412,13 @@ async def test_the_cluster_is_described_by_the_listener_asked(house):
     ],
 )
 async def test_there_are_endpoints_of_brokers_only(house, endpoint_type, error):
-    answer = await describe_cluster(house, endpoint_type=endpoint_type)
+    response = await describe_cluster(house, endpoint_type=endpoint_type)
 
     assert (error, 1, "", -1, []) == (
-        answer.error_code,
-        answer.endpoint_type,
-        answer.cluster_id,
-        answer.controller_id,
-        answer.brokers,
+        response.error_code,
+        response.endpoint_type,
+        response.cluster_id,
+        response.controller_id,
+        response.brokers,
     )
-    assert answer.error_message
+    assert response.error_message

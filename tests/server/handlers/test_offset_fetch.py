@@ -41,8 +41,8 @@ def house(groups: FakeGroups) -> InMemoryBroker:
 
 
 async def fetch(house: InMemoryBroker, request: OffsetFetchRequest, version: int) -> OffsetFetchResponse:
-    answer = await house.ask(handle_offset_fetch, request, version=version)
-    return decode(OffsetFetchResponse, version, encode_body(answer, version))
+    response = await house.ask(handle_offset_fetch, request, version=version)
+    return decode(OffsetFetchResponse, version, encode_body(response, version))
 
 
 def seen(topics) -> list:
@@ -85,27 +85,27 @@ def named(
 
 @pytest.mark.parametrize("version", range(1, 8))
 async def test_q46_committed_offsets_are_returned_and_minus_one_for_the_others(house, version):
-    answer = await fetch(house, one([("t", [1, 9]), ("nowhere", [0])]), version)
+    response = await fetch(house, one([("t", [1, 9]), ("nowhere", [0])]), version)
 
     epoch = 3 if version >= 5 else -1
     assert [("t", [(1, 7, epoch, "hi"), (9, -1, -1, "")]), ("nowhere", [(0, -1, -1, "")])] == seen(
-        answer.topics
+        response.topics
     )
-    assert [0, 0, 0] == [each.error_code for topic in answer.topics for each in topic.partitions]
+    assert [0, 0, 0] == [each.error_code for topic in response.topics for each in topic.partitions]
 
 
 @pytest.mark.parametrize("version", range(2, 8))
 async def test_q46_null_is_all_of_a_groups_offsets(house, version):
-    answer = await fetch(house, one(None), version)
+    response = await fetch(house, one(None), version)
 
     epoch = 3 if version >= 5 else -1
-    assert [("gone", [(0, 5, -1, "")]), ("t", [(0, 6, -1, ""), (1, 7, epoch, "hi")])] == seen(answer.topics)
+    assert [("gone", [(0, 5, -1, "")]), ("t", [(0, 6, -1, ""), (1, 7, epoch, "hi")])] == seen(response.topics)
 
 
 async def test_an_empty_topic_list_returns_no_offsets(house):
-    answer = await fetch(house, one([]), 7)
+    response = await fetch(house, one([]), 7)
 
-    assert [] == answer.topics
+    assert [] == response.topics
 
 
 @pytest.mark.parametrize(
@@ -114,10 +114,10 @@ async def test_an_empty_topic_list_returns_no_offsets(house):
 async def test_a_group_of_another_coordinator_is_an_error_of_all(house, groups, version, whole, each):
     groups.fetch_error = ErrorCode.NOT_COORDINATOR
 
-    answer = await fetch(house, one([("t", [1])]), version)
+    response = await fetch(house, one([("t", [1])]), version)
 
-    assert whole == answer.error_code
-    assert each == [found.error_code for topic in answer.topics for found in topic.partitions]
+    assert whole == response.error_code
+    assert each == [found.error_code for topic in response.topics for found in topic.partitions]
 
 
 @pytest.mark.parametrize("version", (8, 9))
@@ -126,14 +126,14 @@ async def test_q46_many_groups_are_answered_from_v8_on(house, version):
         groups=[named([("t", [1, 9])]), named(None), named(None, "nobody")], require_stable=True
     )
 
-    answer = await fetch(house, request, version)
+    response = await fetch(house, request, version)
 
-    assert ["group", "group", "nobody"] == [group.group_id for group in answer.groups]
+    assert ["group", "group", "nobody"] == [group.group_id for group in response.groups]
     assert [
         [("t", [(1, 7, 3, "hi"), (9, -1, -1, "")])],
         [("gone", [(0, 5, -1, "")]), ("t", [(0, 6, -1, ""), (1, 7, 3, "hi")])],
         [],
-    ] == [seen(group.topics) for group in answer.groups]
+    ] == [seen(group.topics) for group in response.groups]
 
 
 @pytest.mark.parametrize("version", (8, 9, 10))
@@ -141,18 +141,18 @@ async def test_a_group_that_is_named_too_often_is_refused(house, version):
     """Of 10 KB that name it 2,000 times the answer would be 2,000 times all its offsets."""
     request = OffsetFetchRequest(groups=[named(None)] * 11 + [named(None, "nobody")])
 
-    answer = await fetch(house, request, version)
+    response = await fetch(house, request, version)
 
-    assert [42] * 11 + [0] == [group.error_code for group in answer.groups]
-    assert not any(group.topics for group in answer.groups)
+    assert [42] * 11 + [0] == [group.error_code for group in response.groups]
+    assert not any(group.topics for group in response.groups)
     allowed = await fetch(house, OffsetFetchRequest(groups=[named(None)] * 10), version)
     assert [0] * 10 == [group.error_code for group in allowed.groups]
 
 
 async def test_a_partition_that_is_named_too_often_is_refused(house):
     """Each time its metadata would be told, up to 4 KB."""
-    answer = await fetch(house, one([("t", [1] * 11)]), 7)
-    assert (42, []) == (answer.error_code, answer.topics)
+    response = await fetch(house, one([("t", [1] * 11)]), 7)
+    assert (42, []) == (response.error_code, response.topics)
     many = await fetch(house, OffsetFetchRequest(groups=[named([("t", [1] * 11)])]), 8)
     assert [42] == [group.error_code for group in many.groups]
 
@@ -163,10 +163,10 @@ async def test_a_partition_that_is_named_too_often_is_refused(house):
 async def test_a_group_is_refused_and_the_others_are_answered(house, groups):
     groups.fetch_error = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
-    answer = await fetch(house, OffsetFetchRequest(groups=[named([("t", [1])]), named(None)]), 9)
+    response = await fetch(house, OffsetFetchRequest(groups=[named([("t", [1])]), named(None)]), 9)
 
     assert [("group", 14, []), ("group", 14, [])] == [
-        (group.group_id, group.error_code, group.topics) for group in answer.groups
+        (group.group_id, group.error_code, group.topics) for group in response.groups
     ]
 
 
@@ -174,9 +174,9 @@ async def test_from_v10_on_topics_have_ids(house, groups):
     known = house.state.topics["t"].id.bytes
     request = OffsetFetchRequest(groups=[named([(known, [1, 9]), (NO_SUCH_ID, [0])]), named(None)])
 
-    answer = await fetch(house, request, 10)
+    response = await fetch(house, request, 10)
 
-    asked, everything = answer.groups
+    asked, everything = response.groups
     assert [
         (known, [(1, 7, 0), (9, -1, 0)]),
         (NO_SUCH_ID, [(0, -1, ErrorCode.UNKNOWN_TOPIC_ID)]),

@@ -54,8 +54,10 @@ def topic(*partitions, name="t", topic_id=ZERO_UUID) -> OffsetCommitRequestTopic
     return OffsetCommitRequestTopic(name=name, topic_id=topic_id, partitions=list(partitions))
 
 
-def codes(answer) -> list[list[tuple[int, int]]]:
-    return [[(each.partition_index, each.error_code) for each in topic.partitions] for topic in answer.topics]
+def codes(response) -> list[list[tuple[int, int]]]:
+    return [
+        [(each.partition_index, each.error_code) for each in topic.partitions] for topic in response.topics
+    ]
 
 
 @pytest.mark.parametrize("version", range(2, 11))
@@ -72,7 +74,7 @@ async def test_the_group_gets_offset_epoch_and_metadata(house, groups, version):
         group_instance_id="i" if version >= 7 else None,
     )
 
-    answer = await house.ask(handle_offset_commit, request, version=version)
+    response = await house.ask(handle_offset_commit, request, version=version)
 
     now = house.services.clock.now_ms
     assert (4, "me", "i" if version >= 7 else None) == (
@@ -84,15 +86,15 @@ async def test_the_group_gets_offset_epoch_and_metadata(house, groups, version):
         ("t", 1, Offset(7, 3 if version >= 6 else -1, "hi", now, -1, topic_id)),
         ("t", 0, Offset(6, -1, "", now, -1, topic_id)),
     ) == groups.event.offsets
-    assert [[(1, 0), (0, 0)]] == codes(answer)
-    assert [topic_id if by_id else ZERO_UUID] == [each.topic_id for each in answer.topics]
-    encode_body(answer, version)
+    assert [[(1, 0), (0, 0)]] == codes(response)
+    assert [topic_id if by_id else ZERO_UUID] == [each.topic_id for each in response.topics]
+    encode_body(response, version)
 
 
 def test_a_small_commit_is_handled_without_a_job(house):
-    answer = handle_offset_commit(house.services, house.call(8), commit(topic(partition(0))))
+    response = handle_offset_commit(house.services, house.call(8), commit(topic(partition(0))))
 
-    assert [[(0, 0)]] == codes(answer)
+    assert [[(0, 0)]] == codes(response)
 
 
 async def test_a_retention_time_becomes_an_expiry(house, groups):
@@ -110,18 +112,18 @@ async def test_a_retention_time_beyond_all_times_is_for_ever(house, groups):
 async def test_what_does_not_exist_is_refused_and_the_rest_is_committed(house, groups):
     request = commit(topic(partition(3), partition(1), partition(-1)), topic(partition(0), name="nowhere"))
 
-    answer = await house.ask(handle_offset_commit, request, version=8)
+    response = await house.ask(handle_offset_commit, request, version=8)
 
-    assert [[(3, 3), (1, 0), (-1, 3)], [(0, 3)]] == codes(answer)
+    assert [[(3, 3), (1, 0), (-1, 3)], [(0, 3)]] == codes(response)
     assert [("t", 1)] == [(name, index) for name, index, _ in groups.event.offsets]
 
 
 async def test_an_unknown_topic_id_is_refused(house, groups):
     request = commit(topic(partition(0), name="", topic_id=NO_SUCH_ID), topic(partition(0), name=""))
 
-    answer = await house.ask(handle_offset_commit, request, version=10)
+    response = await house.ask(handle_offset_commit, request, version=10)
 
-    assert [[(0, 100)], [(0, 100)]] == codes(answer)
+    assert [[(0, 100)], [(0, 100)]] == codes(response)
     assert [] == groups.asked, "there is nothing that the group would have to decide"
 
 
@@ -132,9 +134,9 @@ async def test_an_unknown_topic_id_is_refused(house, groups):
 async def test_q45_metadata_has_4096_characters_at_most_as_java_counts_them(house, groups, metadata, code):
     request = commit(topic(partition(0, metadata=metadata), partition(1)))
 
-    answer = await house.ask(handle_offset_commit, request, version=8)
+    response = await house.ask(handle_offset_commit, request, version=8)
 
-    assert [[(0, code), (1, 0)]] == codes(answer)
+    assert [[(0, code), (1, 0)]] == codes(response)
     assert (1 if code else 2) == len(groups.event.offsets)
 
 
@@ -150,23 +152,23 @@ async def test_q45_metadata_has_4096_characters_at_most_as_java_counts_them(hous
 async def test_what_the_group_refuses_is_refused_for_every_partition_there_is(
     house, groups, code, version, expected
 ):
-    groups.answer = CommitResult(code)
+    groups.response = CommitResult(code)
     request = commit(topic(partition(0), partition(1, metadata="x" * 5000), partition(9)))
 
-    answer = await house.ask(handle_offset_commit, request, version=version)
+    response = await house.ask(handle_offset_commit, request, version=version)
 
-    assert [[(0, expected), (1, expected), (9, 3)]] == codes(answer)
+    assert [[(0, expected), (1, expected), (9, 3)]] == codes(response)
 
 
 async def test_the_group_without_a_name_keeps_offsets_too(house, groups):
-    answer = await house.ask(handle_offset_commit, commit(topic(partition(0)), group_id=""), version=8)
+    response = await house.ask(handle_offset_commit, commit(topic(partition(0)), group_id=""), version=8)
 
-    assert [[(0, 0)]] == codes(answer)
+    assert [[(0, 0)]] == codes(response)
     assert [""] == [group_id for group_id, _ in groups.asked]
 
 
 async def test_a_commit_is_answered_when_the_group_says_so(house, groups):
-    groups.answer = None
+    groups.response = None
     slot = house.begin(handle_offset_commit, house.call(8), commit(topic(partition(0))))
     assert slot.response is None
 
@@ -192,25 +194,27 @@ def forget(*topics: tuple[str, list[int]], group_id="group") -> OffsetDeleteRequ
 
 
 async def test_offsets_are_forgotten_one_by_one(house, groups):
-    groups.answer = DeleteOffsetsResult(ErrorCode.NONE, (ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.NONE))
+    groups.response = DeleteOffsetsResult(
+        ErrorCode.NONE, (ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode.NONE)
+    )
 
-    answer = await house.ask(handle_offset_delete, forget(("t", [0, 7, 2]), ("nowhere", [0])), version=0)
+    response = await house.ask(handle_offset_delete, forget(("t", [0, 7, 2]), ("nowhere", [0])), version=0)
 
     assert (("t", 0), ("t", 2)) == groups.event.partitions
-    assert (0, [[(0, 86), (7, 3), (2, 0)], [(0, 3)]]) == (answer.error_code, codes(answer))
-    encode_body(answer, 0)
+    assert (0, [[(0, 86), (7, 3), (2, 0)], [(0, 3)]]) == (response.error_code, codes(response))
+    encode_body(response, 0)
 
 
 async def test_a_group_that_is_not_there_has_no_topics_in_its_answer(house, groups):
-    groups.answer = DeleteOffsetsResult(ErrorCode.GROUP_ID_NOT_FOUND)
+    groups.response = DeleteOffsetsResult(ErrorCode.GROUP_ID_NOT_FOUND)
 
-    answer = await house.ask(handle_offset_delete, forget(("t", [0]), ("nowhere", [0])), version=0)
+    response = await house.ask(handle_offset_delete, forget(("t", [0]), ("nowhere", [0])), version=0)
 
-    assert (69, []) == (answer.error_code, answer.topics)
+    assert (69, []) == (response.error_code, response.topics)
 
 
 async def test_offsets_of_a_group_without_a_name_are_not_deleted(house, groups):
-    answer = await house.ask(handle_offset_delete, forget(group_id=""), version=0)
+    response = await house.ask(handle_offset_delete, forget(group_id=""), version=0)
 
-    assert ErrorCode.INVALID_GROUP_ID == answer.error_code
+    assert ErrorCode.INVALID_GROUP_ID == response.error_code
     assert [] == groups.asked

@@ -22,7 +22,7 @@ def batch(*values: bytes, **options) -> bytes:
     return build_batch([record(value, key=b"k", timestamp=now) for value in values], **options)
 
 
-def answer_of(response):
+def partition_response_of(response):
     [topic] = response.responses
     [partition] = topic.partition_responses
     return partition
@@ -37,10 +37,10 @@ def test_batches_get_the_next_offsets_in_every_version(client, topic, version, a
     topic_id = client.create(topic)
     name = topic if version < 13 else topic_id
 
-    first = answer_of(client.ask(produce_request(name, batch(b"a", b"b"), acks=acks), version))
-    second = answer_of(client.ask(produce_request(name, batch(b"c"), acks=acks), version))
+    first = partition_response_of(client.ask(produce_request(name, batch(b"a", b"b"), acks=acks), version))
+    second = partition_response_of(client.ask(produce_request(name, batch(b"c"), acks=acks), version))
 
-    assert [(0, 0), (0, 2)] == [(answer.error_code, answer.base_offset) for answer in (first, second)]
+    assert [(0, 0), (0, 2)] == [(response.error_code, response.base_offset) for response in (first, second)]
     assert -1 == second.log_append_time_ms
     assert (0 if version >= 5 else -1) == second.log_start_offset
     assert [(0, b"a"), (1, b"b"), (2, b"c")] == stored(client, topic)
@@ -53,7 +53,7 @@ def test_many_requests_in_one_write_are_answered_in_order(client, topic):
     for number in numbers:
         client.send(produce_request(topic, batch(b"%d" % number)), 9)
 
-    assert list(numbers) == [answer_of(client.receive()).base_offset for _ in numbers]
+    assert list(numbers) == [partition_response_of(client.receive()).base_offset for _ in numbers]
 
 
 def test_partitions_of_one_request_succeed_or_fail_independently(client, topic):
@@ -67,7 +67,10 @@ def test_partitions_of_one_request_succeed_or_fail_independently(client, topic):
         0: ErrorCode.INVALID_RECORD,
         9: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         1: ErrorCode.NONE,
-    } == {answer.index: answer.error_code for answer in response.responses[0].partition_responses}
+    } == {
+        partition_response.index: partition_response.error_code
+        for partition_response in response.responses[0].partition_responses
+    }
     assert [(0, b"two")] == stored(client, topic, 2)
     assert [] == stored(client, topic, 0)
     assert [(0, b"one")] == stored(client, topic, 1)
@@ -77,9 +80,9 @@ def test_log_append_time_is_the_brokers(client, topic):
     client.create(topic, message_timestamp_type="LogAppendTime")
     before = int(time.time() * 1000)
 
-    answer = answer_of(client.ask(produce_request(topic, three()), 9))
+    response = partition_response_of(client.ask(produce_request(topic, three()), 9))
 
-    assert before - 1000 <= answer.log_append_time_ms <= int(time.time() * 1000) + 1000
+    assert before - 1000 <= response.log_append_time_ms <= int(time.time() * 1000) + 1000
 
 
 # -- acks
@@ -91,7 +94,7 @@ def test_acks_0_is_answered_by_nothing(client, topic):
     for _ in range(3):
         client.send_bytes(b"".join(_encoded(produce_request(topic, batch(b"x"), acks=0))))
 
-    assert 3 == answer_of(client.ask(produce_request(topic, batch(b"y")), 9)).base_offset
+    assert 3 == partition_response_of(client.ask(produce_request(topic, batch(b"y")), 9)).base_offset
     assert 4 == len(stored(client, topic))
 
 
@@ -109,12 +112,14 @@ def test_other_acks_are_refused_also_from_a_connection_that_has_produced(connect
     client = connect()
     client.create(topic)
 
-    answers = [answer_of(client.ask(produce_request(topic, batch(b"x"), acks=acks), 9)) for _ in range(3)]
+    responses = [
+        partition_response_of(client.ask(produce_request(topic, batch(b"x"), acks=acks), 9)) for _ in range(3)
+    ]
     client.ask(produce_request(topic, batch(b"stored")), 9)
-    answers.append(answer_of(client.ask(produce_request(topic, batch(b"x"), acks=acks), 9)))
+    responses.append(partition_response_of(client.ask(produce_request(topic, batch(b"x"), acks=acks), 9)))
 
     assert {(ErrorCode.INVALID_REQUIRED_ACKS, -1)} == {
-        (answer.error_code, answer.base_offset) for answer in answers
+        (response.error_code, response.base_offset) for response in responses
     }
     assert [(0, b"stored")] == stored(client, topic)
 
@@ -159,11 +164,11 @@ def test_a_batch_that_does_not_add_up_is_refused_and_not_stored(client, topic, r
         client.ask(produce_request(topic, batch(b"before")), 9)
         before = [(0, b"before")]
 
-    answer = answer_of(client.ask(produce_request(topic, records), 9))
+    response = partition_response_of(client.ask(produce_request(topic, records), 9))
 
-    assert (code, -1) == (answer.error_code, answer.base_offset)
+    assert (code, -1) == (response.error_code, response.base_offset)
     assert before == stored(client, topic)
-    after = answer_of(client.ask(produce_request(topic, batch(b"after")), 9))
+    after = partition_response_of(client.ask(produce_request(topic, batch(b"after")), 9))
     assert (0, len(before)) == (after.error_code, after.base_offset)
 
 
@@ -182,9 +187,9 @@ def test_a_batch_that_does_not_add_up_is_refused_and_not_stored(client, topic, r
 def test_lengths_that_do_not_add_up_are_refused_and_the_connection_goes_on(client, topic, records):
     client.create(topic)
 
-    answer = answer_of(client.ask(produce_request(topic, records), 9))
+    response = partition_response_of(client.ask(produce_request(topic, records), 9))
 
-    assert answer.error_code in (ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD)
+    assert response.error_code in (ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD)
     assert [] == stored(client, topic)
 
 
@@ -192,18 +197,18 @@ def test_lengths_that_do_not_add_up_are_refused_and_the_connection_goes_on(clien
 def test_other_formats_are_refused(client, topic, magic):
     client.create(topic)
 
-    answer = answer_of(client.ask(produce_request(topic, with_fields(GOOD, magic=magic)), 9))
+    response = partition_response_of(client.ask(produce_request(topic, with_fields(GOOD, magic=magic)), 9))
 
-    assert answer.error_code in (ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE)
+    assert response.error_code in (ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE)
     assert [] == stored(client, topic)
 
 
 def test_a_batch_larger_than_the_topic_takes_is_too_large(client, topic):
     client.create(topic, max_message_bytes=1000)
 
-    answer = answer_of(client.ask(produce_request(topic, batch(b"x" * 2000)), 9))
+    response = partition_response_of(client.ask(produce_request(topic, batch(b"x" * 2000)), 9))
 
-    assert ErrorCode.MESSAGE_TOO_LARGE == answer.error_code
+    assert ErrorCode.MESSAGE_TOO_LARGE == response.error_code
 
 
 def test_each_timestamp_too_far_ahead_gets_a_record_error(client, topic):
@@ -211,19 +216,19 @@ def test_each_timestamp_too_far_ahead_gets_a_record_error(client, topic):
     late = int(time.time() * 1000) + 10 * 3_600_000
     records = build_batch([record(b"now", timestamp=late - 10 * 3_600_000), record(b"late", timestamp=late)])
 
-    answer = answer_of(client.ask(produce_request(topic, records), 9))
+    response = partition_response_of(client.ask(produce_request(topic, records), 9))
 
-    assert ErrorCode.INVALID_TIMESTAMP == answer.error_code
-    assert [1] == [error.batch_index for error in answer.record_errors]
+    assert ErrorCode.INVALID_TIMESTAMP == response.error_code
+    assert [1] == [error.batch_index for error in response.record_errors]
 
 
 @pytest.mark.parametrize(("version", "code"), [(9, 3), (13, 100)])
 def test_an_unknown_topic_is_unknown(client, version, code):
     name = "nobody-knows-it" if version < 13 else b"\x77" * 16
 
-    answer = answer_of(client.ask(produce_request(name, GOOD), version))
+    response = partition_response_of(client.ask(produce_request(name, GOOD), version))
 
-    assert code == answer.error_code
+    assert code == response.error_code
 
 
 @pytest.mark.parametrize("version", [9, 13])
@@ -231,11 +236,11 @@ def test_an_unknown_topic_is_unknown(client, version, code):
 def test_an_unknown_partition_of_a_known_topic_is_unknown_by_name_and_by_id(client, topic, version, index):
     topic_id = client.create(topic)
 
-    answer = answer_of(
+    response = partition_response_of(
         client.ask(produce_request(topic if version < 13 else topic_id, GOOD, partition=index), version)
     )
 
-    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == answer.error_code
+    assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == response.error_code
 
 
 # -- idempotence
@@ -253,8 +258,10 @@ def test_internal_topics_are_written_by_the_broker_and_by_tools_of_a_certain_nam
     tombstone = build_batch([record(None, key=b"\x7f\xff", timestamp=int(time.time() * 1000))])
 
     for _ in range(3):
-        answer = answer_of(client.ask(produce_request("__consumer_offsets", tombstone, partition=49), 9))
-        assert code == answer.error_code
+        response = partition_response_of(
+            client.ask(produce_request("__consumer_offsets", tombstone, partition=49), 9)
+        )
+        assert code == response.error_code
 
 
 def idempotent(sequence: int, *values: bytes, producer_id: int = 4711, epoch: int = 0) -> bytes:
@@ -267,10 +274,10 @@ def test_a_batch_that_comes_again_gets_its_first_offset(client, topic):
     for records in batches:
         client.ask(produce_request(topic, records), 9)
 
-    again = [answer_of(client.ask(produce_request(topic, records), 9)) for records in batches]
+    again = [partition_response_of(client.ask(produce_request(topic, records), 9)) for records in batches]
 
     assert [(0, 2 * n) for n in range(1, 6)] == [
-        (answer.error_code, answer.base_offset) for answer in again[1:]
+        (response.error_code, response.base_offset) for response in again[1:]
     ]
     assert ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER == again[0].error_code  # older than the last five
     assert 12 == len(stored(client, topic))
@@ -289,25 +296,27 @@ def test_a_gap_is_out_of_order_and_a_new_epoch_begins_at_0(client, topic, sequen
     client.create(topic)
     client.ask(produce_request(topic, idempotent(0, b"a", b"b")), 9)
 
-    answer = answer_of(client.ask(produce_request(topic, idempotent(sequence, b"c", epoch=epoch)), 9))
+    response = partition_response_of(
+        client.ask(produce_request(topic, idempotent(sequence, b"c", epoch=epoch)), 9)
+    )
 
-    assert code == answer.error_code
+    assert code == response.error_code
 
 
 def test_an_old_epoch_is_refused(client, topic):
     client.create(topic)
     client.ask(produce_request(topic, idempotent(0, b"a", epoch=3)), 9)
 
-    answer = answer_of(client.ask(produce_request(topic, idempotent(1, b"b", epoch=2)), 9))
+    response = partition_response_of(client.ask(produce_request(topic, idempotent(1, b"b", epoch=2)), 9))
 
-    assert ErrorCode.INVALID_PRODUCER_EPOCH == answer.error_code
+    assert ErrorCode.INVALID_PRODUCER_EPOCH == response.error_code
 
 
 def test_an_unknown_producer_may_begin_anywhere_and_sequences_wrap(client, topic):
     client.create(topic)
 
-    first = answer_of(client.ask(produce_request(topic, idempotent(2**31 - 2, b"a", b"b")), 9))
-    second = answer_of(client.ask(produce_request(topic, idempotent(0, b"c")), 9))
+    first = partition_response_of(client.ask(produce_request(topic, idempotent(2**31 - 2, b"a", b"b")), 9))
+    second = partition_response_of(client.ask(produce_request(topic, idempotent(0, b"c")), 9))
 
     assert [0, 0] == [first.error_code, second.error_code]
     assert 3 == len(stored(client, topic))
@@ -321,18 +330,18 @@ def test_a_connection_that_has_produced_notices_a_recreated_topic(client, topic)
 
     first_id = client.create(topic)
     for _ in range(3):
-        assert 0 == answer_of(client.ask(produce_request(topic, batch(b"old")), 9)).error_code
-        assert 0 == answer_of(client.ask(produce_request(first_id, batch(b"old")), 13)).error_code
+        assert 0 == partition_response_of(client.ask(produce_request(topic, batch(b"old")), 9)).error_code
+        assert 0 == partition_response_of(client.ask(produce_request(first_id, batch(b"old")), 13)).error_code
     client.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name=topic)], timeout_ms=5000), 6)
 
-    gone = answer_of(client.ask(produce_request(topic, batch(b"x")), 9))
+    gone = partition_response_of(client.ask(produce_request(topic, batch(b"x")), 9))
     assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION == gone.error_code
 
     second_id = client.create(topic)
-    assert 0 == answer_of(client.ask(produce_request(topic, batch(b"new")), 9)).base_offset
-    gone = answer_of(client.ask(produce_request(first_id, batch(b"x")), 13))
+    assert 0 == partition_response_of(client.ask(produce_request(topic, batch(b"new")), 9)).base_offset
+    gone = partition_response_of(client.ask(produce_request(first_id, batch(b"x")), 13))
     assert ErrorCode.UNKNOWN_TOPIC_ID == gone.error_code
-    assert 1 == answer_of(client.ask(produce_request(second_id, batch(b"new")), 13)).base_offset
+    assert 1 == partition_response_of(client.ask(produce_request(second_id, batch(b"new")), 13)).base_offset
 
 
 def test_a_large_batch_between_small_ones_keeps_the_order(client, topic):
@@ -342,7 +351,7 @@ def test_a_large_batch_between_small_ones_keeps_the_order(client, topic):
     for value in values:
         client.send(produce_request(topic, batch(value)), 9)
 
-    assert [0, 1, 2] == [answer_of(client.receive()).base_offset for _ in values]
+    assert [0, 1, 2] == [partition_response_of(client.receive()).base_offset for _ in values]
     data = client.ask(fetch_request(topic, 0, max_bytes=1 << 26, partition_max_bytes=1 << 26), 12)
     assert len(data.responses[0].partitions[0].records) > 3 << 20
 
@@ -378,7 +387,7 @@ def test_a_large_batch_that_gets_another_codec_keeps_its_place(client, topic, si
     for value in values:
         client.send(produce_request(topic, batch(value)), 9)
 
-    assert [0, 1, 2, 3, 4] == [answer_of(client.receive()).base_offset for _ in values]
+    assert [0, 1, 2, 3, 4] == [partition_response_of(client.receive()).base_offset for _ in values]
     assert values == [value for _, value in stored(client, topic)]
     fetched = client.ask(fetch_request(topic, 0), 12).responses[0].partitions[0].records
     assert {compression.GZIP} == {each.codec for each in split_batches(memoryview(fetched))}
@@ -392,8 +401,8 @@ def test_a_large_batch_that_cannot_get_another_codec_is_refused_and_the_connecti
     client.send(produce_request(topic, broken), 9)
     client.send(produce_request(topic, batch(b"fine")), 9)
 
-    assert answer_of(client.receive()).error_code
-    assert 0 == answer_of(client.receive()).base_offset
+    assert partition_response_of(client.receive()).error_code
+    assert 0 == partition_response_of(client.receive()).base_offset
 
 
 @pytest.mark.slow
@@ -406,7 +415,7 @@ def test_batches_of_many_records_on_two_connections_do_not_mix(connect, topic):
     for _ in range(3):
         for number, client in enumerate(clients):
             client.send(produce_request(topic, batches[number], partition=number), 9)
-        assert {0} == {answer_of(client.receive()).error_code for client in clients}
+        assert {0} == {partition_response_of(client.receive()).error_code for client in clients}
 
     for number in range(len(clients)):
         values = stored(clients[0], topic, number)

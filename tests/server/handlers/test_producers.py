@@ -22,8 +22,8 @@ def house() -> InMemoryBroker:
 
 async def init(house: InMemoryBroker, version: int = 5, **fields: Any) -> tuple[int, int, int]:
     request = InitProducerIdRequest(**{"transactional_id": None, **fields})
-    answer = await house.ask(handle_init_producer_id, request, version=version)
-    return answer.error_code, answer.producer_id, answer.producer_epoch
+    response = await house.ask(handle_init_producer_id, request, version=version)
+    return response.error_code, response.producer_id, response.producer_epoch
 
 
 @pytest.mark.parametrize("version", range(6))
@@ -91,21 +91,21 @@ async def test_many_producers_at_once_wait_for_one_block(house: InMemoryBroker) 
 
 
 @pytest.mark.parametrize(
-    "error, answered",
+    "error, expected",
     [
         (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS),
         (ErrorCode.UNKNOWN_SERVER_ERROR, ErrorCode.UNKNOWN_SERVER_ERROR),
     ],
 )
 async def test_without_a_block_a_producer_learns_whether_to_try_again(
-    house: InMemoryBroker, error: ErrorCode, answered: ErrorCode
+    house: InMemoryBroker, error: ErrorCode, expected: ErrorCode
 ) -> None:
     async def refuse(command: Any) -> Any:
         raise KafkaError(error)
 
     house.services = house.services_with(propose=refuse)
 
-    assert [(answered, -1, -1)] * 2 == [await init(house), await init(house)]
+    assert [(expected, -1, -1)] * 2 == [await init(house), await init(house)]
 
 
 async def test_two_brokers_never_give_out_the_same_id() -> None:

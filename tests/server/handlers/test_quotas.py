@@ -38,8 +38,8 @@ def entry(entity, *values):
 
 async def alter(house, *entries, validate_only=False):
     asked = AlterClientQuotasRequest(entries=list(entries), validate_only=validate_only)
-    answer = await house.ask(handle_alter_client_quotas, asked, version=1)
-    return [each.error_code for each in answer.entries]
+    response = await house.ask(handle_alter_client_quotas, asked, version=1)
+    return [each.error_code for each in response.entries]
 
 
 async def described(house, *components, strict=False):
@@ -49,16 +49,16 @@ async def described(house, *components, strict=False):
         ],
         strict=strict,
     )
-    answer = await house.ask(handle_describe_client_quotas, asked, version=1)
-    if answer.error_code:
-        assert answer.entries is None
-        return answer.error_code
-    assert "" == answer.error_message
+    response = await house.ask(handle_describe_client_quotas, asked, version=1)
+    if response.error_code:
+        assert response.entries is None
+        return response.error_code
+    assert "" == response.error_message
     return {
         tuple((part.entity_type, part.entity_name) for part in each.entity): {
             value.key: value.value for value in each.values
         }
-        for each in answer.entries
+        for each in response.entries
     }
 
 
@@ -113,14 +113,14 @@ async def test_removing_keys_that_do_not_apply_to_the_entity_succeeds_and_propos
 
 
 async def test_an_entity_that_comes_twice_is_refused_and_the_others_are_done(house):
-    answer = await alter(
+    response = await alter(
         house,
         entry([ANNE], (PRODUCE, 1.0)),
         entry([EVERY_CLIENT], (PRODUCE, 2.0)),
         entry([ANNE], (PRODUCE, 3.0)),
     )
 
-    assert [INVALID, 0] == answer
+    assert [INVALID, 0] == response
     assert {(EVERY_CLIENT,): {PRODUCE: 2.0}} == await described(house)
 
 

@@ -41,9 +41,9 @@ def scene():
     ],
 )
 def test_a_refused_member_is_told_the_cause_and_creates_no_group(scene, fields, error, words):
-    answer = RawStreamer(scene, "a", **fields).try_to_join()
+    response = RawStreamer(scene, "a", **fields).try_to_join()
 
-    assert (error, True) == (answer.error_code, words in answer.error_message), answer.error_message
+    assert (error, True) == (response.error_code, words in response.error_message), response.error_message
     assert E.GROUP_ID_NOT_FOUND == scene.describe().error_code
 
 
@@ -73,11 +73,11 @@ def test_an_internal_topic_is_not_tiered_where_the_operator_forbids_that(tmp_pat
 def test_a_broker_without_the_streams_protocol_names_the_option_also_in_its_log(caplog):
     options = {"group.coordinator.rebalance.protocols": "classic,consumer"}
     with InsideBroker(options) as broker, StreamsScene(Endpoint(broker.bootstrap_servers), "g") as scene:
-        answer = RawStreamer(scene, "a").try_to_join()
+        response = RawStreamer(scene, "a").try_to_join()
 
-    assert E.UNSUPPORTED_VERSION == answer.error_code
-    assert "Add streams to the broker's group.coordinator.rebalance.protocols" in answer.error_message
-    assert answer.error_message in caplog.text
+    assert E.UNSUPPORTED_VERSION == response.error_code
+    assert "Add streams to the broker's group.coordinator.rebalance.protocols" in response.error_message
+    assert response.error_message in caplog.text
 
 
 def test_only_a_member_that_is_let_in_begins_the_use_of_the_feature_level():
@@ -116,6 +116,6 @@ def test_internal_topics_are_created_with_the_rights_of_a_member():
         assert "User:anne is not authorized to create the topic" in member.join().statuses[INTERNAL_MISSING]
 
         set_acls(admin, *rights, describing, allow("CREATE", "TOPIC", "g-", prefixed=True))
-        eventually(member.beat, such_that=lambda answer: not answer.status)
+        eventually(member.beat, such_that=lambda response: not response.status)
         settle(member)
         assert 12 == len(member.active)

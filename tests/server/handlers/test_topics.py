@@ -51,15 +51,15 @@ async def create(house, *topics, version=7, **fields):
 
 async def refusal(house, wanted, version=7):
     """Code and message of the refusal of one topic; nothing is proposed."""
-    [answer] = await create(house, wanted, version=version)
+    [response] = await create(house, wanted, version=version)
     assert [] == house.proposed
     assert (ZERO_UUID, -1, -1, []) == (
-        answer.topic_id,
-        answer.num_partitions,
-        answer.replication_factor,
-        answer.configs,
+        response.topic_id,
+        response.num_partitions,
+        response.replication_factor,
+        response.configs,
     )
-    return answer.error_code, answer.error_message
+    return response.error_code, response.error_message
 
 
 # CreateTopics
@@ -67,29 +67,29 @@ async def refusal(house, wanted, version=7):
 
 @pytest.mark.parametrize("version", range(2, 8))
 async def test_a_topic_is_created(house, version):
-    [answer] = await create(house, topic("t", 3), version=version)
+    [response] = await create(house, topic("t", 3), version=version)
 
     created = house.state.topics["t"]
     assert (ErrorCode.NONE, None, created.id.bytes, 3, 1) == (
-        answer.error_code,
-        answer.error_message,
-        answer.topic_id,
-        answer.num_partitions,
-        answer.replication_factor,
+        response.error_code,
+        response.error_message,
+        response.topic_id,
+        response.num_partitions,
+        response.replication_factor,
     )
     assert [(1, (1,))] * 3 == [(each.leader, each.replicas) for each in created.partitions]
 
 
 async def test_minus_one_means_the_brokers_defaults(house):
-    [answer] = await create(house, topic("t", -1, -1))
+    [response] = await create(house, topic("t", -1, -1))
 
-    assert (2, 1) == (answer.num_partitions, answer.replication_factor)
+    assert (2, 1) == (response.num_partitions, response.replication_factor)
 
 
 async def test_the_answer_shows_every_config_and_where_its_value_comes_from(house):
-    [answer] = await create(house, topic("t", configs=[("retention.ms", "5000")]))
+    [response] = await create(house, topic("t", configs=[("retention.ms", "5000")]))
 
-    shown = {each.name: (each.value, each.config_source) for each in answer.configs}
+    shown = {each.name: (each.value, each.config_source) for each in response.configs}
     assert ("5000", 1) == shown["retention.ms"]
     assert ("delete", 5) == shown["cleanup.policy"]
     assert len(shown) > 30
@@ -97,9 +97,9 @@ async def test_the_answer_shows_every_config_and_where_its_value_comes_from(hous
 
 
 async def test_many_topics_are_created_by_one_command(house):
-    answers = await create(house, *(topic(f"t{number}") for number in range(100)))
+    responses = await create(house, *(topic(f"t{number}") for number in range(100)))
 
-    assert {ErrorCode.NONE} == {each.error_code for each in answers}
+    assert {ErrorCode.NONE} == {each.error_code for each in responses}
     [command] = house.proposed
     assert isinstance(command, CreateTopics)
     assert 100 == len({new.id for new in command.topics})
@@ -108,7 +108,7 @@ async def test_many_topics_are_created_by_one_command(house):
 async def test_a_refused_topic_does_not_stop_the_creation_of_the_others(house):
     house.create("old")
 
-    answers = await create(house, topic("z"), topic("a b"), topic("old"), topic("a"), topic("n", 0))
+    responses = await create(house, topic("z"), topic("a b"), topic("old"), topic("a"), topic("n", 0))
 
     assert [
         ("z", ErrorCode.NONE),
@@ -116,24 +116,24 @@ async def test_a_refused_topic_does_not_stop_the_creation_of_the_others(house):
         ("old", ErrorCode.TOPIC_ALREADY_EXISTS),
         ("a", ErrorCode.NONE),
         ("n", ErrorCode.INVALID_PARTITIONS),
-    ] == [(each.name, each.error_code) for each in answers]
+    ] == [(each.name, each.error_code) for each in responses]
     assert ["old", "z", "a"] == list(house.state.topics)
 
 
 async def test_a_name_that_comes_twice_is_refused_once(house):
-    answers = await create(house, topic("twice"), topic("once"), topic("twice", 5))
+    responses = await create(house, topic("twice"), topic("once"), topic("twice", 5))
 
     assert [
         ("twice", ErrorCode.INVALID_REQUEST, "Duplicate topic name."),
         ("once", ErrorCode.NONE, None),
-    ] == [(each.name, each.error_code, each.error_message) for each in answers]
+    ] == [(each.name, each.error_code, each.error_message) for each in responses]
 
 
 async def test_validation_alone_creates_nothing(house):
-    answers = await create(house, topic("t", 3), topic("a b"), validate_only=True)
+    responses = await create(house, topic("t", 3), topic("a b"), validate_only=True)
 
-    assert [ErrorCode.NONE, ErrorCode.INVALID_TOPIC_EXCEPTION] == [each.error_code for each in answers]
-    assert (3, True) == (answers[0].num_partitions, bool(answers[0].configs))
+    assert [ErrorCode.NONE, ErrorCode.INVALID_TOPIC_EXCEPTION] == [each.error_code for each in responses]
+    assert (3, True) == (responses[0].num_partitions, bool(responses[0].configs))
     assert ([], {}) == (house.proposed, house.state.topics)
 
 
@@ -169,9 +169,9 @@ async def test_a_name_that_differs_only_in_case_is_refused_where_the_directory_i
 
 
 async def test_names_that_collide_in_one_request_leave_the_first(house):
-    answers = await create(house, topic("q.b"), topic("q_b"))
+    responses = await create(house, topic("q.b"), topic("q_b"))
 
-    assert [ErrorCode.NONE, ErrorCode.INVALID_TOPIC_EXCEPTION] == [each.error_code for each in answers]
+    assert [ErrorCode.NONE, ErrorCode.INVALID_TOPIC_EXCEPTION] == [each.error_code for each in responses]
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a b", "a/b", "x" * 250, "é"])
@@ -200,16 +200,16 @@ async def test_the_name_of_kafkas_metadata_log_is_reserved(house):
     ],
 )
 async def test_invalid_partition_counts_and_replication_factors_are_refused(house, wanted, code):
-    answered, message = await refusal(house, wanted)
+    returned, message = await refusal(house, wanted)
 
-    assert code == answered
+    assert code == returned
     assert message
 
 
 async def test_too_many_partitions_refuse_the_whole_request(house):
-    answers = await create(house, topic("a", 6000), topic("b", 4001), topic("a b"))
+    responses = await create(house, topic("a", 6000), topic("b", 4001), topic("a b"))
 
-    assert [ErrorCode.POLICY_VIOLATION] * 3 == [each.error_code for each in answers]
+    assert [ErrorCode.POLICY_VIOLATION] * 3 == [each.error_code for each in responses]
     assert [] == house.proposed
 
 
@@ -240,9 +240,13 @@ async def test_invalid_replica_assignments_are_refused(house, assignments, why):
 async def test_a_clients_assignment_is_kept(house):
     house.register(2, PLAIN)
 
-    [answer] = await create(house, topic("t", -1, -1, assignments=[(1, [1, 2]), (0, [2, 1])]))
+    [response] = await create(house, topic("t", -1, -1, assignments=[(1, [1, 2]), (0, [2, 1])]))
 
-    assert (ErrorCode.NONE, 2, 2) == (answer.error_code, answer.num_partitions, answer.replication_factor)
+    assert (ErrorCode.NONE, 2, 2) == (
+        response.error_code,
+        response.num_partitions,
+        response.replication_factor,
+    )
     assert [(2, 1), (1, 2)] == [each.replicas for each in house.state.topics["t"].partitions]
 
 
@@ -299,9 +303,9 @@ async def test_a_topic_that_appears_meanwhile_is_refused_by_the_cluster(house):
 
     house.services = house.services_with(propose=overtaken)
 
-    [answer] = await create(house, topic("t"))
+    [response] = await create(house, topic("t"))
 
-    assert (ErrorCode.TOPIC_ALREADY_EXISTS, ZERO_UUID) == (answer.error_code, answer.topic_id)
+    assert (ErrorCode.TOPIC_ALREADY_EXISTS, ZERO_UUID) == (response.error_code, response.topic_id)
 
 
 async def test_a_failed_proposal_is_the_error_of_every_valid_topic(house):
@@ -310,13 +314,13 @@ async def test_a_failed_proposal_is_the_error_of_every_valid_topic(house):
 
     house.services = house.services_with(propose=late)
 
-    answers = await create(house, topic("a"), topic("a b"), topic("b"))
+    responses = await create(house, topic("a"), topic("a b"), topic("b"))
 
     assert [
         ErrorCode.REQUEST_TIMED_OUT,
         ErrorCode.INVALID_TOPIC_EXCEPTION,
         ErrorCode.REQUEST_TIMED_OUT,
-    ] == [each.error_code for each in answers]
+    ] == [each.error_code for each in responses]
 
 
 # DeleteTopics
@@ -338,47 +342,47 @@ def by_id(topic_id):
     return DeleteTopicState(name=None, topic_id=topic_id)
 
 
-def deleted(answers):
-    return [(each.name, each.topic_id, each.error_code) for each in answers]
+def deleted(responses):
+    return [(each.name, each.topic_id, each.error_code) for each in responses]
 
 
 @pytest.mark.parametrize("version", range(1, 6))
 async def test_topics_are_deleted_by_name(house, version):
     topic_id = house.create("t").id.bytes
 
-    answers = await delete(house, "t", "no", "a b", version=version)
+    responses = await delete(house, "t", "no", "a b", version=version)
 
     assert [
         ("t", topic_id, ErrorCode.NONE),
         ("no", ZERO_UUID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         ("a b", ZERO_UUID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-    ] == deleted(answers)
+    ] == deleted(responses)
     assert {} == house.state.topics
 
 
 async def test_topics_are_deleted_by_name_and_id(house):
     one, two = house.create("one").id.bytes, house.create("two").id.bytes
 
-    answers = await delete(house, by_id(one), by_id(UNKNOWN_ID), by_name("two"), by_name("no"))
+    responses = await delete(house, by_id(one), by_id(UNKNOWN_ID), by_name("two"), by_name("no"))
 
     assert [
         ("one", one, ErrorCode.NONE),
         (None, UNKNOWN_ID, ErrorCode.UNKNOWN_TOPIC_ID),
         ("two", two, ErrorCode.NONE),
         ("no", ZERO_UUID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-    ] == deleted(answers)
+    ] == deleted(responses)
     assert 1 == len(house.proposed)
 
 
 async def test_neither_or_both_of_name_and_id_are_refused(house):
     topic_id = house.create("t").id.bytes
 
-    answers = await delete(house, DeleteTopicState(), DeleteTopicState(name="t", topic_id=topic_id))
+    responses = await delete(house, DeleteTopicState(), DeleteTopicState(name="t", topic_id=topic_id))
 
     assert [
         (None, ZERO_UUID, ErrorCode.INVALID_REQUEST),
         ("t", topic_id, ErrorCode.INVALID_REQUEST),
-    ] == deleted(answers)
+    ] == deleted(responses)
     assert [] == house.proposed
 
 
@@ -408,9 +412,9 @@ async def test_deletion_can_be_disabled(version, code):
     house = InMemoryBroker({"delete.topic.enable": "false"})
     house.create("t")
 
-    answers = await delete(house, "t", "no", version=version)
+    responses = await delete(house, "t", "no", version=version)
 
-    assert [("t", ZERO_UUID, code), ("no", ZERO_UUID, code)] == deleted(answers)
+    assert [("t", ZERO_UUID, code), ("no", ZERO_UUID, code)] == deleted(responses)
     assert ["t"] == list(house.state.topics)
 
 
@@ -503,7 +507,7 @@ async def test_topics_of_one_create_partitions_request_succeed_or_fail_independe
     house.create("a")
     house.create("b")
 
-    answers = await grow(
+    responses = await grow(
         house, ("a", 2, None), ("no", 2, None), ("b", 3, None), ("c", 2, None), ("c", 3, None)
     )
 
@@ -512,7 +516,7 @@ async def test_topics_of_one_create_partitions_request_succeed_or_fail_independe
         ("no", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
         ("b", ErrorCode.NONE),
         ("c", ErrorCode.INVALID_REQUEST),
-    ] == [(name, code) for name, code, _ in answers]
+    ] == [(name, code) for name, code, _ in responses]
     [command] = house.proposed
     assert isinstance(command, CreatePartitions)
 

@@ -59,8 +59,8 @@ def fetch(offset=0, *, isolation=COMMITTED, topics=("t",), wait_ms=0, size=1 << 
     )
 
 
-def data_of(answer, name="t"):
-    [found] = [each for topic in answer.responses if topic.topic == name for each in topic.partitions]
+def data_of(response, name="t"):
+    [found] = [each for topic in response.responses if topic.topic == name for each in topic.partitions]
     return found
 
 
@@ -99,8 +99,8 @@ async def test_the_list_names_what_was_aborted_in_the_range_that_is_answered(hou
 
     told = {}
     for offset in range(8):
-        answer = await house.ask(handle_fetch, fetch(offset, size=1), version=12)
-        told[offset] = aborted_of(data_of(answer))
+        response = await house.ask(handle_fetch, fetch(offset, size=1), version=12)
+        told[offset] = aborted_of(data_of(response))
     whole = data_of(await house.ask(handle_fetch, fetch(), version=12))
 
     first, second = (1, 0), (1, 4)
@@ -166,8 +166,8 @@ async def offset_of(house, timestamp, isolation):
         isolation_level=isolation,
         topics=[ListOffsetsTopic(name="t", partitions=[asked])],
     )
-    answer = await house.ask(handle_list_offsets, request, version=9)
-    return answer.topics[0].partitions[0].offset
+    response = await house.ask(handle_list_offsets, request, version=9)
+    return response.topics[0].partitions[0].offset
 
 
 @pytest.mark.parametrize(

@@ -129,8 +129,8 @@ def test_a_session_taken_over_by_another_connection_corrupts_no_pipelined_produc
     ]
     opening = FetchRequest(session_epoch=0, topics=[FetchTopic(topic="topic", partitions=asked)])
     before.arrive(requests(opening))
-    [answer] = before.answers()
-    session_id = decode_response(FetchResponse, 12, memoryview(answer))[1].session_id
+    [response] = before.responses()
+    session_id = decode_response(FetchResponse, 12, memoryview(response))[1].session_id
     waiting = FetchRequest(session_id=session_id, session_epoch=1, max_wait_ms=WAIT_MS, min_bytes=1)
     before.arrive(requests(waiting, FetchRequest()))
 
@@ -142,7 +142,7 @@ def test_a_session_taken_over_by_another_connection_corrupts_no_pipelined_produc
         read()  # all in one turn of the loop
     house.broker.settle()
 
-    assert 3 == len(before.answers())
+    assert 3 == len(before.responses())
     found = house.partitions.get("data", 0).read(0, 1 << 20, at_least_one=True)
     batches = split_batches(memoryview(region_bytes(found)))
     assert [0, 1, 2, 3, 4] == [each.base_offset for each in batches]

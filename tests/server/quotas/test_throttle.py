@@ -54,8 +54,10 @@ class Served:
 
     def told(self):
         """Correlation id and time to wait, of each answer."""
-        answers = (decode_response(MetadataResponse, 9, memoryview(answer)) for answer in self.wire.answers())
-        return [(number, response.throttle_time_ms) for number, response in answers]
+        responses = (
+            decode_response(MetadataResponse, 9, memoryview(frame)) for frame in self.wire.responses()
+        )
+        return [(number, response.throttle_time_ms) for number, response in responses]
 
 
 def produces(size):
@@ -155,11 +157,11 @@ class Client:
             self.broker.clock.advance(self._throttle_ms + 1)  # the response has a rounded time
         self._wire.arrive(b"".join(encode_request(request, version, 1, self._id)))
         self.broker.settle()
-        [frame] = self._wire.answers()
+        [frame] = self._wire.responses()
         self._wire.sock.sent.clear()
-        _, answer = decode_response(RESPONSES[request.API_KEY], version, memoryview(frame))
-        self._throttle_ms = answer.throttle_time_ms
-        return answer
+        _, response = decode_response(RESPONSES[request.API_KEY], version, memoryview(frame))
+        self._throttle_ms = response.throttle_time_ms
+        return response
 
 
 @pytest.fixture
@@ -172,8 +174,8 @@ def limit(client, entity, **values):
         entity=[EntityData(entity_type=entity[0], entity_name=entity[1])],
         ops=[OpData(key=key, value=value or 0.0, remove=value is None) for key, value in values.items()],
     )
-    [answer] = client.ask(AlterClientQuotasRequest(entries=[entry]), 1).entries
-    assert 0 == answer.error_code, answer.error_message
+    [response] = client.ask(AlterClientQuotasRequest(entries=[entry]), 1).entries
+    assert 0 == response.error_code, response.error_message
 
 
 def batch(size):
@@ -190,8 +192,10 @@ def test_a_producer_is_told_to_wait_and_served_afterwards(client):
     first = client.ask(produce_request("produced", batch(10_200)), 9)
     second = client.ask(produce_request("produced", batch(200)), 9)
 
-    assert [True, True] == [0 < answer.throttle_time_ms < 2_000 for answer in (first, second)]
-    assert [0, 1] == [answer.responses[0].partition_responses[0].base_offset for answer in (first, second)]
+    assert [True, True] == [0 < response.throttle_time_ms < 2_000 for response in (first, second)]
+    assert [0, 1] == [
+        response.responses[0].partition_responses[0].base_offset for response in (first, second)
+    ]
 
 
 def test_another_client_is_not_told_to_wait(client):
@@ -200,9 +204,9 @@ def test_another_client_is_not_told_to_wait(client):
     limit(client, CLIENT, producer_byte_rate=1000)
     client.ask(produce_request("others", batch(100_000)), 9)
 
-    answer = other.ask(produce_request("others", batch(100_000)), 9)
+    response = other.ask(produce_request("others", batch(100_000)), 9)
 
-    assert 0 == answer.throttle_time_ms
+    assert 0 == response.throttle_time_ms
 
 
 @pytest.mark.parametrize("session", [True, False])
@@ -225,7 +229,7 @@ def test_a_reader_beyond_its_limit_gets_nothing_and_goes_on_where_it_was(client,
     assert session == bool(first.session_id)
     assert [first.session_id] * 2 == [second.session_id, third.session_id]
     assert ([], True) == (second.responses, 0 < second.throttle_time_ms < 2_000)
-    assert [True, True] == [bool(answer.responses[0].partitions[0].records) for answer in (first, third)]
+    assert [True, True] == [bool(response.responses[0].partitions[0].records) for response in (first, third)]
 
 
 def test_a_throttled_fetch_opens_no_session(client):
@@ -235,9 +239,9 @@ def test_a_throttled_fetch_opens_no_session(client):
     client.ask(fetch_request("cut", session_epoch=-1), 12)
     client.ask(produce_request("cut", batch(300)), 9)
 
-    answer = client.ask(fetch_request("cut", 1, session_epoch=0), 12)
+    response = client.ask(fetch_request("cut", 1, session_epoch=0), 12)
 
-    assert (0, [], True) == (answer.session_id, answer.responses, answer.throttle_time_ms > 0)
+    assert (0, [], True) == (response.session_id, response.responses, response.throttle_time_ms > 0)
 
 
 def new_topics(*partitions, prefix):
@@ -252,10 +256,10 @@ def new_topics(*partitions, prefix):
 def test_changes_of_partitions_beyond_the_limit_are_refused_in_strict_versions(client):
     limit(client, CLIENT, controller_mutation_rate=10)
 
-    answer = client.ask(new_topics(112, 1, prefix="strict"), 7)
+    response = client.ask(new_topics(112, 1, prefix="strict"), 7)
 
-    assert [0, ErrorCode.THROTTLING_QUOTA_EXCEEDED] == [topic.error_code for topic in answer.topics]
-    assert 200 == answer.throttle_time_ms
+    assert [0, ErrorCode.THROTTLING_QUOTA_EXCEEDED] == [topic.error_code for topic in response.topics]
+    assert 200 == response.throttle_time_ms
 
 
 def test_changes_of_partitions_beyond_the_limit_are_done_in_older_versions(client):
@@ -320,8 +324,8 @@ def test_a_throttled_client_that_disconnects_is_removed(broker, connect):
     client = connect()
     client.create("gone")
     limit(client, CLIENT, producer_byte_rate=1)
-    answer = client.ask(produce_request("gone", batch(10_000)), 9)
-    assert answer.throttle_time_ms > 1_000_000
+    response = client.ask(produce_request("gone", batch(10_000)), 9)
+    assert response.throttle_time_ms > 1_000_000
 
     client.close()
 

@@ -126,7 +126,7 @@ class ErrorCheck:
         self._histories = replicas.histories
         self._counts = counts
         self._leaders = self._current_leaders()
-        self._answered_at: dict[tuple[SimClient, SimBroker, str], float] = {}
+        self._responded_at: dict[tuple[SimClient, SimBroker, str], float] = {}
 
     def watch(self, client: SimClient) -> None:
         """Check a client's responses from now on. It must have no metadata or connection from before this check."""
@@ -145,9 +145,9 @@ class ErrorCheck:
             return
         api, now = type(request).__name__.removesuffix("Request"), self._sim.now
         exchange = Exchange(
-            request, now - self._answered_at.get((client, broker, api), -inf), self._histories
+            request, now - self._responded_at.get((client, broker, api), -inf), self._histories
         )
-        self._answered_at[client, broker, api] = now
+        self._responded_at[client, broker, api] = now
         self._counts["responses checked for needless errors"] += 1
         for code in [response.code] if isinstance(response, KafkaError) else errors_in(response):
             if not any(each.code == code and api in each.apis and each.applies(exchange) for each in ALLOWED):

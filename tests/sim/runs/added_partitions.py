@@ -86,7 +86,7 @@ class LatestConsumer(Consumer):
     async def _grow(self) -> None:
         grown = CreatePartitionsTopic(name=TOPIC, count=self._partitions + 1, assignments=None)
         request = CreatePartitionsRequest(topics=[grown], timeout_ms=2000)
-        await self.client.call(request, lambda answer: answer.results[0], self.client.any_broker())
+        await self.client.call(request, lambda response: response.results[0], self.client.any_broker())
 
     async def _poll(self) -> None:
         self._owned = self._assigned

@@ -93,10 +93,10 @@ def late_offsets(delay: Callable[[int, CollectOffsets], float]) -> AbstractConte
     """Let leaders read their offsets `delay(broker, request)` seconds late."""
     collect = participant.BackupParticipant._collect_offsets
 
-    def collect_late(own: participant.BackupParticipant, request: CollectOffsets, answer: object) -> None:
+    def collect_late(own: participant.BackupParticipant, request: CollectOffsets, respond: object) -> None:
         if not (seconds := delay(own._context.settings.node_id, request)):
-            return collect(own, request, answer)
-        own._clock.call_at(own._clock.monotonic() + seconds, partial(collect, own, request, answer))
+            return collect(own, request, respond)
+        own._clock.call_at(own._clock.monotonic() + seconds, partial(collect, own, request, respond))
 
     return patch.object(participant.BackupParticipant, "_collect_offsets", collect_late)
 
@@ -142,11 +142,11 @@ class AskedPoints(Workload):
         store, ends = self.stage.sim.store, committed_ends(self.stage.replicas.histories)
         before = max(point_numbers(store.all_stored), default=0)
         request = CreateRestorePointRequest(timeout_ms=2000)
-        answer = await self.client.call(
+        response = await self.client.call(
             request, at=self.stage.sim.controller_now() or self.client.any_broker()
         )
-        require(answer.point > before, f"no new point was made: {answer.point}")
-        check_holds(store.all_stored, answer.point, ends)
+        require(response.point > before, f"no new point was made: {response.point}")
+        check_holds(store.all_stored, response.point, ends)
         self.stage.counts["points on request"] += 1
 
 

@@ -70,9 +70,9 @@ async def _classic(client: SimClient, name: str) -> None:
 
     async def join() -> groups.JoinGroupResponse:
         for _ in range(2):  # the first response gives the member its id
-            answer = await client.ask(await client.coordinator(name), request)
-            request.member_id = answer.member_id
-        return checked(answer)
+            response = await client.ask(await client.coordinator(name), request)
+            request.member_id = response.member_id
+        return checked(response)
 
     joined = await client.retry(join)
     member = {"group_id": name, "generation_id": joined.generation_id, "member_id": joined.member_id}

@@ -69,15 +69,15 @@ class Consumer(Workload):
             ],
         )
         try:
-            answer = checked(await self.client.ask(await self.client.coordinator(self.group), request))
+            response = checked(await self.client.ask(await self.client.coordinator(self.group), request))
         except KafkaError as error:
             if error.code not in JOIN_AGAIN:
                 raise
             return self._restart()
-        assigned = partitions_of(answer.assignment.topic_partitions)
-        self.stage.holders.check_told(self.group, self._id, answer.member_epoch, assigned)
+        assigned = partitions_of(response.assignment.topic_partitions)
+        self.stage.holders.check_told(self.group, self._id, response.member_epoch, assigned)
         self.stage.counts["partitions assigned by a coordinator"] += len(assigned - self._assigned)
-        self._epoch, self._assigned, self._owned = answer.member_epoch, assigned, self._owned | assigned
+        self._epoch, self._assigned, self._owned = response.member_epoch, assigned, self._owned | assigned
 
 
 class Bystander(Consumer):

@@ -64,7 +64,7 @@ class Jobs(Workload):
         """Create the topic once the group runs. Its first assignment, of another topic, shows that."""
         if not await self.attempt(self._member.heartbeat("events", TOPIC), *EXPECTED):
             return
-        await self.client.call(configure_request(GROUP, **CONFIGS), lambda answer: answer.responses[0])
+        await self.client.call(configure_request(GROUP, **CONFIGS), lambda response: response.responses[0])
         for name, config in ((LETTERS, TAKES_LETTERS), (TOPIC, {})):
             creating = self.client.create_topic(name, 1, 3, config=config, at=self.client.any_broker())
             await self.attempt(creating, ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.INVALID_REPLICATION_FACTOR)
@@ -75,7 +75,7 @@ class Jobs(Workload):
     async def _grow(self) -> None:
         grown = CreatePartitionsTopic(name=TOPIC, count=self._partitions + 1, assignments=None)
         request = CreatePartitionsRequest(topics=[grown], timeout_ms=2000)
-        await self.client.call(request, lambda answer: answer.results[0], self.client.any_broker())
+        await self.client.call(request, lambda response: response.results[0], self.client.any_broker())
         self.stage.counts["partitions added under a share group"] += 1
 
     async def _produce(self, partition: int) -> None:

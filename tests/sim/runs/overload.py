@@ -62,7 +62,7 @@ SLOWED = "producers are slowed"
 BYTE_LIMITS = (
     (admission, "LIMIT_BYTES_MIN"),
     (write_buffer_reserve, "WRITE_BUFFERS_BYTES_MAX"),
-    (session, "ANSWER_BYTES_MAX"),
+    (session, "RESPONSE_BYTES_MAX"),
     (live_entries, "RETIRED_BYTES_MIN"),
     (segment_syncs, "BACKLOG_BYTES_MAX"),
     (segment_syncs, "SYNC_BYTES"),

@@ -103,14 +103,16 @@ class SessionConsumer(Workload):
             session.id, session.epoch, session.sent = response.session_id, session.epoch + 1, wanted
             self._sessions[broker] = session
         names = {self._topic_ids[topic]: topic for topic, _ in wanted}
-        answers = {
+        responses = {
             (topic.topic or names[topic.topic_id], each.partition_index): each
             for topic in response.responses
             for each in topic.partitions
         }
-        require(answers.keys() <= wanted.keys(), f"forgotten partition returned: {broker}: {list(answers)}")
+        require(
+            responses.keys() <= wanted.keys(), f"forgotten partition returned: {broker}: {list(responses)}"
+        )
         for tp in wanted:
-            data = answers.get(tp) or fetch.PartitionData()
+            data = responses.get(tp) or fetch.PartitionData()
             is_damaged = tp in damaged or has_damaged_segment(broker, tp)
             if owed[tp] and not (data.error_code or data.records or is_damaged):
                 self._wrongly_empty[tp] += 1

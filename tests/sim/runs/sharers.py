@@ -46,9 +46,9 @@ class SimSharer:
         """Return whether the member has partitions."""
         epoch, self._epoch = self._epoch, 0  # after an error it joins again
         request = raw_share.heartbeat_request(self.group, self.id, epoch, list(topics))
-        answer = checked(await self.client.ask(await self.client.coordinator(self.group), request))
-        self._epoch = answer.member_epoch
-        return bool(answer.assignment.topic_partitions)
+        response = checked(await self.client.ask(await self.client.coordinator(self.group), request))
+        self._epoch = response.member_epoch
+        return bool(response.assignment.topic_partitions)
 
     async def fetch(
         self, tp: PartitionKey, at: object, records_max: int = 500, wait_ms: int = 300
@@ -60,10 +60,10 @@ class SimSharer:
         request = raw_share.fetch_request(
             self.group, self.id, 0, topics, max_records=records_max, max_wait_ms=wait_ms
         )
-        answer = await self._in_session(at, request)
+        response = await self._in_session(at, request)
         own = [
             checked(each)
-            for topic in answer.responses
+            for topic in response.responses
             for each in topic.partitions
             if (topic.topic_id, each.partition_index) == (topics[0].topic_id, tp[1])
         ]
@@ -92,16 +92,16 @@ class SimSharer:
 
     async def _in_session(self, at: object, request: object) -> object:
         request.share_session_epoch = self._session_epochs.pop(at, 0)
-        answer = checked(await self.client.ask(at, request))
+        response = checked(await self.client.ask(at, request))
         self._session_epochs[at] = request.share_session_epoch + 1
-        return answer
+        return response
 
     async def start_offset(self, tp: PartitionKey) -> int:
         """Ask until the coordinators answer."""
         request = raw_share.describe_offsets_request(self.group, tp[0], [tp[1]])
         told = await self.client.call(
             request,
-            lambda answer: checked(answer.groups[0]).topics[0].partitions[0],
+            lambda response: checked(response.groups[0]).topics[0].partitions[0],
             route=lambda: self.client.coordinator(self.group),
         )
         return told.start_offset
@@ -114,10 +114,10 @@ class Ledger:
         self.deliveries: dict[int, int] = {}  # the highest count of each offset
         self.finished: set[int] = set()  # a member has tried to accept or reject it
         self.accepted: set[int] = set()  # and was told that it counts
-        self.unanswered = 0  # fetches, each of which may have counted a delivery
+        self.without_response = 0  # fetches, each of which may have counted a delivery
 
     def may_be_used_up(self, offset: int) -> bool:
-        return self.deliveries.get(offset, 0) + self.unanswered >= DELIVERIES_MAX
+        return self.deliveries.get(offset, 0) + self.without_response >= DELIVERIES_MAX
 
 
 class Sharer(Workload):
@@ -141,7 +141,7 @@ class Sharer(Workload):
         if not self._configured:
             isolation = {"isolation_level": self.isolation_level} if self.isolation_level else {}
             request = raw_share.configure_request(self.group, auto_offset_reset="earliest", **isolation)
-            await self.client.call(request, lambda answer: answer.responses[0])
+            await self.client.call(request, lambda response: response.responses[0])
             self._configured = True
         joining = self._member.heartbeat(*dict.fromkeys(topic for topic, _ in self._ledgers))
         gone = ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.GROUP_ID_NOT_FOUND
@@ -151,9 +151,9 @@ class Sharer(Workload):
     async def _take(self, tp: PartitionKey) -> None:
         ledger, leader = self._ledgers[tp], await self.client.leader(*tp)
         accepted = set(ledger.accepted)
-        ledger.unanswered += 1
+        ledger.without_response += 1
         got = await self._member.fetch(tp, leader, self.random.choice((2, 500)))
-        ledger.unanswered -= 1
+        ledger.without_response -= 1
         require(not got.keys() & accepted, f"delivered after its acceptance: {tp}: {got.keys() & accepted}")
         self._check_acquired(tp, got)
         for offset, count in got.items():

@@ -112,10 +112,10 @@ class Model:
                 trimmed = change(cluster, archive=raft.archive.trimmed(offset))
                 yield "commit the trim", put(world, trimmed._replace(trim=(epoch, offset, True)))
             else:
-                answered = cluster._replace(
+                responded = cluster._replace(
                     trim=None, log=log.cut_before(offset), deleted=max(cluster.deleted, offset)
                 )
-                yield "answer DeleteRecords", put(world, answered)
+                yield "answer DeleteRecords", put(world, responded)
 
         if budget.switches:
             switched = change(

@@ -31,7 +31,7 @@ class State(NamedTuple):
     synced: int = 0
     journalled: int = 0  # the end of the live entries; 0: there are none
     flushed: int = 0
-    answered: int = 0  # with acks=1
+    acknowledged: int = 0  # with acks=1
     seen: int = 0  # by followers
     retiring: int = 0  # the segment was synced for the entries below; they are not void yet
     reserve: int = 0  # blocks
@@ -58,7 +58,9 @@ def _appending(state: State, without: Container[str]) -> Iterator[State]:
         yield state._replace(readable=end)
     if end <= BATCHES and not state.full:  # written at once, behind the tail
         yield state._replace(readable=end, in_file=end)
-    yield state._replace(answered=state.readable if "J13" in without else max(state.in_file, state.flushed))
+    yield state._replace(
+        acknowledged=state.readable if "J13" in without else max(state.in_file, state.flushed)
+    )
     require("J11" not in without or state.in_file >= state.flushed, HARMS["J11"])
     yield state._replace(seen=state.readable)
 
@@ -104,7 +106,7 @@ def _failing(state: State, without: Container[str]) -> Iterator[State]:
     for kept in range(state.synced, state.in_file + 1):  # a kill keeps all of the file
         end = max(kept, state.journalled)
         require(end >= state.flushed, HARMS["J12"])
-        require(kept < state.in_file or end >= state.answered, HARMS["J13"])
+        require(kept < state.in_file or end >= state.acknowledged, HARMS["J13"])
         # The blocks that a power cut has taken from the file are free again.
         require(not state.full or end - state.in_file <= state.reserve, HARMS["J15"])
         yield State(readable=end, in_file=end, synced=end, flushed=end, full=state.full)

@@ -671,5 +671,5 @@ def check_every_read(log: PartitionLog, expected: list[Record]) -> None:
 def check_times(log: PartitionLog, expected: list[Record]) -> None:
     for timestamp in (0, 1, 1500, 2999, 3000):
         found = next((each for each in expected if each.timestamp >= timestamp), None)
-        answer = find_now(log, timestamp, up_to=log.end)
-        assert (None if found is None else (found.offset, found.timestamp)) == (answer and answer[:2])
+        result = find_now(log, timestamp, up_to=log.end)
+        assert (None if found is None else (found.offset, found.timestamp)) == (result and result[:2])

@@ -8,11 +8,11 @@ from kbroker.storage.derived.epochs import EpochCache
 
 
 @pytest.mark.parametrize(
-    ("asked", "answer"),
+    ("asked", "result"),
     [(-1, (-1, -1)), (8, (-1, -1)), (7, (7, 100)), (6, (4, 60)), (4, (4, 60)), (2, (2, 20)), (1, (1, 10))],
 )
-def test_the_end_offset_of_an_epoch_is_looked_up(asked: int, answer: tuple[int, int]) -> None:
-    assert answer == EpochCache([(2, 10), (4, 20), (7, 60)]).end_of(asked, 100)
+def test_the_end_offset_of_an_epoch_is_looked_up(asked: int, result: tuple[int, int]) -> None:
+    assert result == EpochCache([(2, 10), (4, 20), (7, 60)]).end_of(asked, 100)
 
 
 def test_a_new_epoch_replaces_one_with_the_same_start_offset() -> None:

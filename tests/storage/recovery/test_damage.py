@@ -224,8 +224,8 @@ DURABLE = {"kbroker.fsync.before.ack": "true"}
 def send(broker, *values):
     """Produce the values one after the other, and return the last offset."""
     with RawClient(address_of(broker.bootstrap_servers)) as client:
-        answers = [client.ask(produce_request("t", bytes(batch(value).view)), 9) for value in values]
-    return answers[-1].responses[0].partition_responses[0].base_offset
+        results = [client.ask(produce_request("t", bytes(batch(value).view)), 9) for value in values]
+    return results[-1].responses[0].partition_responses[0].base_offset
 
 
 @pytest.fixture

@@ -56,11 +56,11 @@ def test_faults_for_the_same_request_take_turns_and_each_counts_all_requests(kaf
 def test_an_error_after_the_write_leaves_the_record(kafka_faults, client, error, how):
     kafka_faults.error("Produce", error, **how)
 
-    [answer] = client.ask(order(b"written"), 9).responses[0].partition_responses
+    [response] = client.ask(order(b"written"), 9).responses[0].partition_responses
 
     assert (ErrorCode[error], -1, [b"written"]) == (
-        answer.error_code,
-        answer.base_offset,
+        response.error_code,
+        response.base_offset,
         values(kafka_faults),
     )
 
@@ -80,10 +80,10 @@ def test_a_filter_by_name_finds_a_topic_that_the_request_names_by_id(kafka_fault
     payments, refunds = client.create("payments"), client.create("refunds")
     kafka_faults.error("Produce", "NOT_ENOUGH_REPLICAS", topic="refunds")
 
-    answers = [client.ask(order(b"1", topic=each), 13).responses[0] for each in (payments, refunds)]
+    responses = [client.ask(order(b"1", topic=each), 13).responses[0] for each in (payments, refunds)]
 
     assert [(payments, 0), (refunds, 19)] == [
-        (each.topic_id, each.partition_responses[0].error_code) for each in answers
+        (each.topic_id, each.partition_responses[0].error_code) for each in responses
     ]
 
 
@@ -111,10 +111,12 @@ def test_a_fetch_with_an_error_does_not_wait_for_its_other_partitions(kafka_faul
     request = fetch_request("orders", max_wait_ms=NEVER_MS, session_epoch=0)
     request.topics[0].partitions += fetch_request("orders", partition=1).topics[0].partitions
 
-    answer = client.ask(request, 12)
+    response = client.ask(request, 12)
 
-    assert {0: 0, 1: 1} == {each.partition_index: each.error_code for each in answer.responses[0].partitions}
-    assert 0 == answer.session_id
+    assert {0: 0, 1: 1} == {
+        each.partition_index: each.error_code for each in response.responses[0].partitions
+    }
+    assert 0 == response.session_id
 
 
 @pytest.mark.parametrize(
@@ -140,9 +142,9 @@ def test_an_error_of_metadata_waits_for_a_request_with_a_topic_and_keeps_the_bro
     kafka_faults.error("Metadata", "LEADER_NOT_AVAILABLE")
     named = MetadataRequest(topics=[MetadataRequestTopic(name="orders")])
 
-    answers = [client.ask(request, 12) for request in (MetadataRequest(topics=None), named, named)]
+    responses = [client.ask(request, 12) for request in (MetadataRequest(topics=None), named, named)]
 
-    assert [(1, 0), (1, 5), (1, 0)] == [(len(each.brokers), each.topics[0].error_code) for each in answers]
+    assert [(1, 0), (1, 5), (1, 0)] == [(len(each.brokers), each.topics[0].error_code) for each in responses]
 
 
 def test_a_lost_response_follows_the_write_and_spares_the_requests_around_it(kafka_faults, client):
@@ -240,10 +242,10 @@ def test_a_request_that_is_worked_on_in_slices_gets_its_fault(kafka_faults, clie
         topics=[MetadataRequestTopic(name=name) for name in names], allow_auto_topic_creation=False
     )
 
-    answers = [client.ask(request, 12) for _ in range(2)]
+    responses = [client.ask(request, 12) for _ in range(2)]
 
     assert [{3: 3000, 5: 1}, {3: 3000, 0: 1}] == [
-        Counter(topic.error_code for topic in each.topics) for each in answers
+        Counter(topic.error_code for topic in each.topics) for each in responses
     ]
 
 

@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import (
-    Answer,
     Commit,
     CommitResult,
     DeleteOffsets,
     DeleteOffsetsResult,
+    GroupResponse,
     Heartbeat,
     HeartbeatResult,
     Join,
@@ -29,16 +29,16 @@ logger = logs.get_logger("groups")
 REPLY_ITEMS = 5
 
 
-def reply(to: Callable[[Answer], None], answer: Answer) -> None:
+def reply(to: Callable[[GroupResponse], None], response: GroupResponse) -> None:
     """Pass a response to the callback `to`. An exception is only logged, so that other clients still get responses."""
     try:
-        to(answer)
+        to(response)
     # An error boundary: a failing callback must not keep other clients from getting responses.
     except Exception as error:
-        logger.exception("an answer could not be given", error, answer=type(answer).__name__)
+        logger.exception("an answer could not be given", error, answer=type(response).__name__)
 
 
-def refusal(event: Request | Commit | DeleteOffsets, error: ErrorCode) -> Answer:
+def refusal(event: Request | Commit | DeleteOffsets, error: ErrorCode) -> GroupResponse:
     """Return the error response to a request."""
     match event:
         case Join():
@@ -56,7 +56,7 @@ def refusal(event: Request | Commit | DeleteOffsets, error: ErrorCode) -> Answer
     return event.refused(error)
 
 
-def unknown_group(event: Join | Sync | Heartbeat | Leave) -> Answer:
+def unknown_group(event: Join | Sync | Heartbeat | Leave) -> GroupResponse:
     """Return the response to a request for a group that does not exist: UNKNOWN_MEMBER_ID for each member."""
     unknown = ErrorCode.UNKNOWN_MEMBER_ID
     if isinstance(event, Leave):

@@ -1,4 +1,4 @@
-"""`Answer`: assembles one frame from a leader to a follower.
+"""`ResponseFrame`: assembles one frame from a leader to a follower.
 
 `FollowerSession` decides which partitions a frame contains, and this class collects their bytes. The frame is a list of
 pieces, so that large batches reach the socket without being copied. Its header is written last, when the size is known.
@@ -10,11 +10,11 @@ from typing import Any
 
 from kbroker.net.regions import REGION_MAP_MIN
 from kbroker.net.send_limits import GATHER_PIECES_MAX
-from kbroker.replication.frames import ANSWER, INVITATION, PART_BYTES, SIZE, VERSION
+from kbroker.replication.frames import INVITATION, PART_BYTES, RESPONSE_HEADER, SIZE, VERSION
 from kbroker.storage.segments.region import Region
 
 
-class Answer:
+class ResponseFrame:
     """One response frame for a follower, while the frame is being assembled."""
 
     __slots__ = ("_invitations", "_pieces", "parts", "record_bytes", "room")
@@ -53,8 +53,13 @@ class Answer:
 
     def frame(self) -> list[Any]:
         """Fill in the frame's header, and return the buffers and file regions to send, in order."""
-        size = ANSWER.size + self._invitations * INVITATION.size + self.parts * PART_BYTES + self.record_bytes
-        self._pieces[0] = SIZE.pack(size) + ANSWER.pack(VERSION, self._invitations, self.parts)
+        size = (
+            RESPONSE_HEADER.size
+            + self._invitations * INVITATION.size
+            + self.parts * PART_BYTES
+            + self.record_bytes
+        )
+        self._pieces[0] = SIZE.pack(size) + RESPONSE_HEADER.pack(VERSION, self._invitations, self.parts)
         return self._pieces
 
 

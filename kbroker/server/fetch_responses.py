@@ -1,6 +1,6 @@
-"""`PartitionAnswer` is one partition's part of a Fetch response. There are two ways to encode an answer.
+"""`PartitionFetchResponse` is one partition's part of a Fetch response. There are two ways to encode it.
 
-`PartitionAnswer.message` converts any answer to a protocol message. `plain_frame` encodes the typical response to a
+`PartitionFetchResponse.message` converts any part to a protocol message. `plain_frame` encodes the typical response to a
 waiting consumer without creating messages, and produces the same bytes as the general encoder.
 """
 
@@ -48,7 +48,7 @@ _data_of: Final = compile_builder(
 )
 
 
-class PartitionAnswer:
+class PartitionFetchResponse:
     """The offsets and records that were read from one partition, or the reason why there are none."""
 
     __slots__ = (
@@ -102,13 +102,13 @@ class PartitionAnswer:
         return records if isinstance(records, Region) and records.archived is not None else None
 
     def drop_records(self) -> None:
-        """Remove the records and aborted transactions from the answer, and keep its offsets."""
+        """Remove the records and aborted transactions, and keep the offsets."""
         self.records, self.size = b"", 0
         if self.aborted:
             self.aborted = []
 
     def message(self) -> PartitionData:
-        """Return the answer as a part of a `FetchResponse`."""
+        """Return the message for this part of a `FetchResponse`."""
         return _data_of(
             self.index,
             self.error_code,
@@ -122,28 +122,30 @@ class PartitionAnswer:
         )
 
 
-def plain_frame(answers: list[PartitionAnswer], session_id: int, correlation_id: int) -> Encoded | None:
-    """Encode a Fetch response with topic ids and no throttle time. The answers must have just been read.
+def plain_frame(
+    responses: list[PartitionFetchResponse], session_id: int, correlation_id: int
+) -> Encoded | None:
+    """Encode a Fetch response with topic ids and no throttle time. The `responses` must have just been read.
 
     Return None if an answer has aborted transactions, or if its `is_refusal` is true.
     """
-    topics: dict[TopicKey, list[PartitionAnswer]] = {}
+    topics: dict[TopicKey, list[PartitionFetchResponse]] = {}
     record_bytes = 0
-    for answer in answers:
-        if answer.is_refusal() or answer.aborted:
+    for response in responses:
+        if response.is_refusal() or response.aborted:
             return None
-        record_bytes += answer.size
-        of_topic = topics.get(answer.topic)
+        record_bytes += response.size
+        of_topic = topics.get(response.topic)
         if of_topic is None:
-            topics[answer.topic] = [answer]
+            topics[response.topic] = [response]
         else:
-            of_topic.append(answer)
+            of_topic.append(response)
     pieces: list[Any] = [b"", uvarint(len(topics) + 1)]
     for topic_id, of_topic in topics.items():
         pieces.append(topic_id)
         pieces.append(uvarint(len(of_topic) + 1))
-        for answer in of_topic:
-            _add_partition(pieces, answer, from_memory=record_bytes <= JOINED_BYTES_MAX)
+        for response in of_topic:
+            _add_partition(pieces, response, from_memory=record_bytes <= JOINED_BYTES_MAX)
         pieces.append(_NO_TAGS)
     pieces.append(_NO_TAGS)
     size, has_regions = _HEAD_BYTES, False
@@ -157,16 +159,16 @@ def plain_frame(answers: list[PartitionAnswer], session_id: int, correlation_id:
     return _parts_of(pieces) if has_regions else b"".join(pieces)
 
 
-def _add_partition(pieces: list[Any], answer: PartitionAnswer, *, from_memory: bool) -> None:
-    index, watermark, stable = answer.index, answer.high_watermark, answer.last_stable_offset
-    start, aborted, size = answer.log_start_offset, 0 if answer.aborted is None else 1, answer.size + 1
+def _add_partition(pieces: list[Any], response: PartitionFetchResponse, *, from_memory: bool) -> None:
+    index, watermark, stable = response.index, response.high_watermark, response.last_stable_offset
+    start, aborted, size = response.log_start_offset, 0 if response.aborted is None else 1, response.size + 1
     if 0x80 <= size < 0x4000:
         low, high = size & 0x7F | 0x80, size >> 7
         pieces.append(_pack_partition_and_size(index, watermark, stable, start, aborted, -1, low, high))
     else:
         pieces.append(_pack_partition(index, watermark, stable, start, aborted, -1))
         pieces.append(uvarint(size))
-    records = answer.records
+    records = response.records
     if from_memory and isinstance(records, Region):
         kept = records.file.from_memory(records.at, records.size)
         if kept is not None:

@@ -16,7 +16,12 @@ from kbroker.protocol.messages.fetch import (
     FetchableTopicResponse,
     FetchResponse,
 )
-from kbroker.server.fetch_answers import FIRST_WITH_TOPIC_IDS, JOINED_BYTES_MAX, PartitionAnswer, plain_frame
+from kbroker.server.fetch_responses import (
+    FIRST_WITH_TOPIC_IDS,
+    JOINED_BYTES_MAX,
+    PartitionFetchResponse,
+    plain_frame,
+)
 from kbroker.storage.segments.region import Region
 
 DATA = bytes(range(251)) * 600
@@ -35,12 +40,12 @@ def sent(encoded) -> bytes:
     return b"".join(DATA[each.at : each.at + each.size] if type(each) is Region else each for each in parts)
 
 
-def declared(answers, session_id: int, correlation_id: int, version: int) -> bytes:
+def declared(responses, session_id: int, correlation_id: int, version: int) -> bytes:
     topics = [
         FetchableTopicResponse(
-            topic_id=topic, partitions=[each.message() for each in answers if each.topic == topic]
+            topic_id=topic, partitions=[each.message() for each in responses if each.topic == topic]
         )
-        for topic in dict.fromkeys(each.topic for each in answers)
+        for topic in dict.fromkeys(each.topic for each in responses)
     ]
     response = FetchResponse(session_id=session_id, responses=topics)
     return sent(encode_response(response, version, correlation_id))
@@ -48,8 +53,8 @@ def declared(answers, session_id: int, correlation_id: int, version: int) -> byt
 
 sizes = st.sampled_from([1, 126, 127, 128, 1_100, 16_382, 16_383, 16_384, JOINED_BYTES_MAX])
 offsets = st.integers(0, 2**63 - 1)
-plain_answers = st.builds(
-    PartitionAnswer,
+plain_responses = st.builds(
+    PartitionFetchResponse,
     st.sampled_from([TOPIC, b"u" * 16]),
     st.integers(0, 2**31 - 1),
     offsets,
@@ -60,25 +65,25 @@ plain_answers = st.builds(
 )
 
 
-@given(st.lists(plain_answers, max_size=4), st.integers(0, 2**31 - 1), st.integers(-(2**31), 2**31 - 1))
-def test_a_plain_frame_is_the_declared_one_in_every_version(answers, session_id, correlation_id):
-    frame = sent(plain_frame(answers, session_id, correlation_id))
+@given(st.lists(plain_responses, max_size=4), st.integers(0, 2**31 - 1), st.integers(-(2**31), 2**31 - 1))
+def test_a_plain_frame_is_the_declared_one_in_every_version(responses, session_id, correlation_id):
+    frame = sent(plain_frame(responses, session_id, correlation_id))
 
-    assert {frame} == {declared(answers, session_id, correlation_id, version) for version in VERSIONS}
+    assert {frame} == {declared(responses, session_id, correlation_id, version) for version in VERSIONS}
 
 
 def test_counts_of_topics_and_partitions_may_take_two_bytes():
-    answers = [PartitionAnswer(TOPIC, index, 3, 2, 1) for index in range(127)]
-    answers += [PartitionAnswer(bytes(15) + bytes([number]), 0, 3, 2, 1) for number in range(127)]
+    responses = [PartitionFetchResponse(TOPIC, index, 3, 2, 1) for index in range(127)]
+    responses += [PartitionFetchResponse(bytes(15) + bytes([number]), 0, 3, 2, 1) for number in range(127)]
 
-    assert declared(answers, 5, 6, FIRST_WITH_TOPIC_IDS) == plain_frame(answers, 5, 6)
+    assert declared(responses, 5, 6, FIRST_WITH_TOPIC_IDS) == plain_frame(responses, 5, 6)
 
 
 @pytest.mark.parametrize(("size", "kind"), [(JOINED_BYTES_MAX, bytes), (JOINED_BYTES_MAX + 1, list)])
 def test_only_a_small_response_takes_its_records_from_memory_before_it_is_sent(size, kind):
-    answer = PartitionAnswer(TOPIC, 0, 3, 2, 1, records=region(IN_MEMORY, size))
+    response = PartitionFetchResponse(TOPIC, 0, 3, 2, 1, records=region(IN_MEMORY, size))
 
-    assert kind is type(plain_frame([answer], 5, 6))
+    assert kind is type(plain_frame([response], 5, 6))
 
 
 @pytest.mark.parametrize(
@@ -91,6 +96,9 @@ def test_only_a_small_response_takes_its_records_from_memory_before_it_is_sent(s
     ],
 )
 def test_a_refusal_or_an_aborted_transaction_is_left_to_the_declared_encoder(unusual):
-    answers = [PartitionAnswer(TOPIC, 0, 3, 2, 1), PartitionAnswer(TOPIC, 1, 3, 2, 1, **unusual)]
+    responses = [
+        PartitionFetchResponse(TOPIC, 0, 3, 2, 1),
+        PartitionFetchResponse(TOPIC, 1, 3, 2, 1, **unusual),
+    ]
 
-    assert plain_frame(answers, 5, 6) is None
+    assert plain_frame(responses, 5, 6) is None

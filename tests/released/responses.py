@@ -34,8 +34,8 @@ QUOTA = {
 
 def advertised(wire: Wire) -> dict[int, tuple[int, int]]:
     """First and last version of each API, as ApiVersions answers."""
-    answer = wire.ask(API_VERSIONS, 3, client_software_name="released", client_software_version="1")
-    return {api.api_key: (api.min_version, api.max_version) for api in answer.api_keys}
+    response = wire.ask(API_VERSIONS, 3, client_software_name="released", client_software_version="1")
+    return {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
 
 
 def name_of(key: int) -> str:
@@ -67,12 +67,12 @@ class Asker:
 
     def _outcome(self, key: int, version: int) -> str:
         fields = self._fields(key, version)
-        answer = self._wire.ask(key, version, **fields)
+        response = self._wire.ask(key, version, **fields)
         if key == JOIN_GROUP:
-            if answer.error_code == MEMBER_ID_REQUIRED:
-                answer = self._wire.ask(key, version, **fields | {"member_id": answer.member_id})
-            self._members[version] = answer.member_id
-        return ", ".join(sorted({error.name for error in errors_of(answer) if error})) or "ok"
+            if response.error_code == MEMBER_ID_REQUIRED:
+                response = self._wire.ask(key, version, **fields | {"member_id": response.member_id})
+            self._members[version] = response.member_id
+        return ", ".join(sorted({error.name for error in errors_of(response) if error})) or "ok"
 
     def _fields(self, key: int, version: int) -> dict[str, Any]:
         """The fields of a request; a version takes those that it has."""
@@ -182,14 +182,14 @@ class Asker:
                 return {}
 
 
-def errors_of(answer: Any) -> Iterator[Any]:
+def errors_of(response: Any) -> Iterator[Any]:
     """Every error code in it, also those that say that all is well."""
-    if isinstance(answer, tuple):
-        for each in answer:
+    if isinstance(response, tuple):
+        for each in response:
             yield from errors_of(each)
-    elif dataclasses.is_dataclass(answer):
-        for field in dataclasses.fields(answer):
-            value = getattr(answer, field.name)
+    elif dataclasses.is_dataclass(response):
+        for field in dataclasses.fields(response):
+            value = getattr(response, field.name)
             if field.metadata.get("kafka_type") == "error_code" and isinstance(value, Enum):
                 yield value
             else:
