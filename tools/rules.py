@@ -92,7 +92,7 @@ FAMILIES = (
         "of records, and a *load* reads a block into memory. A *seal* extends an archive, and a *trim* raises its "
         "start offset. To *offload* is to delete the local copy of sealed records, which raises the *local start*, "
         "the first offset on disk. A cluster writes under one *prefix* of the bucket, and *borrows* the objects "
-        "that it still reads from a former prefix. A disk's *share* is the usage limit set by "
+        "that it still reads from a former prefix. A disk's *threshold* is the usage limit set by "
         "`kbroker.retention.disk.percent`. A citation without a letter, such as T16, refers to all parts of that "
         "rule.",
     ),

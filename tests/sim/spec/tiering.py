@@ -231,7 +231,7 @@ OPERATING_RULES = {
         "and largest timestamp are in the cluster's metadata."
     ),
     "T20a": (
-        "A disk above its share first offloads sealed segments, regardless of their timestamps, because "
+        "A disk above its threshold first offloads sealed segments, regardless of their timestamps, because "
         "their records remain readable from the bucket."
     ),
     "T20b": (
@@ -311,7 +311,7 @@ MISTAKE_RULES = {
         "newest point. Otherwise the prefix may have been emptied, or taken over by another cluster."
     ),
     "T31c": (
-        "During a bucket outage, a disk above its share may offload any sealed segment that has no known "
+        "During a bucket outage, a disk above its threshold may offload any sealed segment that has no known "
         "loss, because a disk that is filling up cannot wait for the outage to end."
     ),
     "T32a": (
