@@ -60,9 +60,16 @@ class Writer:
 
 
 def leave_hanging(broker: Broker, topic: str, *, producer_id: int) -> None:
-    """Write to partition 0, between "before" and "behind", a transaction that no coordinator knows."""
+    """Write to partition 0, between "before" and "behind", a transaction that no coordinator knows.
+
+    The broker would abort the transaction after a few seconds, so its inquiries are turned off.
+    """
+
+    def no_inquiry(suspects: object) -> Iterator[None]:
+        yield from ()
 
     async def write(node: Node) -> None:
+        node.services.transactions.left_open._inquire = no_inquiry
         partition = node.partitions.get(topic, 0)
         assert partition is not None
         writer = Writer(partition.log, partition.leader_epoch)

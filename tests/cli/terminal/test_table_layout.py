@@ -171,7 +171,7 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
         broker.create_topic(name, 2, {"retention.ms": 86_400_000})
         leave_hanging(broker, name, producer_id=4242)
         common = {"bootstrap.servers": broker.bootstrap_servers, "client.id": name, "log_level": 0}
-        producer = Producer(common | {"transactional.id": name})
+        producer = Producer(common | {"transactional.id": name, "transaction.timeout.ms": 900_000})
         producer.init_transactions(LIMIT_S)
         producer.begin_transaction()
         producer.produce(name, b"open", partition=1)
