@@ -326,7 +326,9 @@ def test_a_group_that_has_lost_its_member_is_gone_once_its_lag_grows(watched):
 
     produce(client, "orders")
 
-    assert 'Group "billing" has no members' in prometheus.fired("KbrokerConsumerGone", of_cluster=True)
+    gone = prometheus.fired("KbrokerConsumerGone", of_cluster=True)
+    assert gone.startswith('Group "billing" has a lag of ')
+    assert gone.endswith(" in orders, and no member reads that topic.")
     assert [] == prometheus.query('ALERTS{group="abandoned"}')
 
 
