@@ -593,14 +593,14 @@ def test_no_acl_is_deleted_with_other_effects_than_the_plan_showed(
 def test_a_topic_whose_records_cannot_be_counted_is_not_taken_for_empty(
     applied, broker, shop, monkeypatch, is_error
 ):
-    async def without_the_last(*arguments, known_offsets=provisioner.admin.known_offsets):
+    async def without_the_last(*arguments, known_offsets=provisioner.topics_and_configs.known_offsets):
         if is_error:
             raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR)
         found = await known_offsets(*arguments)
         return {tp: offset for tp, offset in found.items() if tp[1] == 0}
 
     async def failing_afterwards(*arguments, apply=applying.apply):
-        monkeypatch.setattr(provisioner.admin, "known_offsets", without_the_last)
+        monkeypatch.setattr(provisioner.topics_and_configs, "known_offsets", without_the_last)
         return await apply(*arguments)
 
     applied("topics: [{name: shop.old, partitions: 2}]")

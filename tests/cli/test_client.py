@@ -244,7 +244,10 @@ def test_a_cluster_lists_neither_its_brokers_nor_the_command_and_names_a_silent_
         first, second, last = sorted(range(3), key=lambda node: node != cluster.controller())
         unadvertised = cluster[first].bootstrap_servers.replace("127.0.0.1", "localhost")
 
-        [row] = cli(*LIST, "-o", "json", "-b", unadvertised).json["clients"]
+        rows = cli(*LIST, "-o", "json", "-b", unadvertised).json["clients"]
+        # The fixture keeps the connections with which it created the topic.
+        fixture, row = sorted(rows, key=lambda each: each["client_id"])
+        assert "kbroker.testing" == fixture["client_id"]
         assert ("shop", "confluent-kafka-python", [0, 1, 2]) == (
             row["client_id"],
             row["software"],
@@ -255,4 +258,5 @@ def test_a_cluster_lists_neither_its_brokers_nor_the_command_and_names_a_silent_
         done = cli(*LIST, "-o", "json", "-b", unadvertised, code=1)
 
     assert f"the clients of broker {last} could not be listed" in done.err
-    assert [sorted([first, second])] == [row["brokers"] for row in done.json["clients"]]
+    others = [row for row in done.json["clients"] if row["client_id"] != fixture["client_id"]]
+    assert [sorted([first, second])] == [row["brokers"] for row in others]
