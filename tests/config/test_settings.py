@@ -452,8 +452,8 @@ def test_any_text_but_true_keeps_resources_without_acls_closed_as_in_kafka(text)
     assert ["allow.everyone.if.no.acl.found (only the value true turns it on)"] == settings.ignored
 
 
-def test_the_tiering_reference_names_each_ignored_option_of_tiered_storage():
-    page = (Path(__file__).parents[2] / "docs/reference/tiering.md").read_text()
+def test_the_tiering_page_names_each_ignored_option_of_tiered_storage():
+    page = (Path(__file__).parents[2] / "docs/tiering.md").read_text()
     [row] = [line for line in page.splitlines() if line.startswith("| without effect |")]
     names = [name for name in ignored_options.KNOWN if "remote" in name or "tiered" in name]
 
