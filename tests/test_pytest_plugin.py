@@ -231,7 +231,8 @@ def test_every_fixture_has_what_the_projects_file_declares(tmp_path):
 
 
 def test_every_example_of_the_manual_passes(tmp_path):
-    blocks = re.findall(r"^```(python|toml)\n(.*?)^```$", (ROOT / "docs/testing.md").read_text(), re.S | re.M)
+    pages = "".join(page.read_text() for page in sorted(ROOT.glob("docs/testing*.md")))
+    blocks = re.findall(r"^```(python|toml)\n(.*?)^```$", pages, re.S | re.M)
     examples = [text for kind, text in blocks if kind == "python"]
     (options,) = [text for kind, text in blocks if kind == "toml" and "kbroker_env" in text]
     (tmp_path / "pyproject.toml").write_text(options)

@@ -185,7 +185,11 @@ def install_in_a_project(reader, installer):
     """Go to another folder, save the page's first test of each client there, and install from the clone's git URL."""
     (reader.home / "project").mkdir(exist_ok=True)
     reader.session.append("cd ../project")
-    tests = re.findall(r"^```python\n(.*?)^```$", FIXTURES, re.DOTALL | re.MULTILINE)[:3]
+    examples = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+    tests = [
+        *examples.findall(FIXTURES)[:2],
+        examples.findall((ROOT / "docs/testing-consumers.md").read_text())[0],
+    ]
     (reader.home / "project/test_page.py").write_text("\n".join(tests))
     (command,) = [command for command, _ in commands_in(FIXTURES) if command.startswith(installer)]
     local, count = re.subn(r"https://[^']+", reader.folder.as_uri(), command)
