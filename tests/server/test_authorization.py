@@ -495,7 +495,7 @@ def test_an_option_that_would_not_be_obeyed_stops_the_start(tmp_path, name, valu
 
 
 NEEDS = {NAMES[key][1]: api.needs for key, api in (APIS | OWN_APIS).items()}
-MANUAL = ROOT / "docs/reference/authorization.md"
+MANUAL = ROOT / "docs/authorization.md"
 # Only some requests of these APIs need the permission, so the handler checks it and the API table omits it.
 CHECKED_BY_HANDLERS = {
     ("Produce", "TRANSACTIONAL_ID", "WRITE"),
