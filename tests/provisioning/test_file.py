@@ -18,7 +18,8 @@ from tests.support.acls import allow, deny
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples/billing/kafka.yaml"
 TEXT = EXAMPLE.read_text()
-GUIDE = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/apply.md").read_text(), re.DOTALL)
+PAGES = (ROOT / "docs/apply.md").read_text() + (ROOT / "docs/pruning.md").read_text()
+GUIDE = re.findall(r"```yaml\n(.*?)```", PAGES, re.DOTALL)
 [EXPORT] = re.findall(r"```json\n(.*?)```", (ROOT / "docs/moving.md").read_text(), re.DOTALL)
 
 
