@@ -84,7 +84,7 @@ def test_a_transaction_that_stays_open_is_named(cli, topic, producer, options, c
 
 
 def test_the_mirror_guide_does_not_mistake_an_incomplete_copy_for_a_complete_one(cli, topic, producer):
-    guide = (ROOT / "docs/mirror.md").read_text()
+    guide = (ROOT / "docs/second-migration.md").read_text()
     whole, newer = re.findall(r"\$ kbroker consume orders (.*) --command-config \S+ > ", guide)
 
     for options in whole, re.sub(r"\d{4}-\S+", "1h", newer):

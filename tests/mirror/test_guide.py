@@ -1,4 +1,4 @@
-"""The commands under "A second attempt" in docs/mirror.md, with three brokers as the target."""
+"""The commands under "A second attempt" in docs/second-migration.md, with three brokers as the target."""
 
 import json
 import re
@@ -21,7 +21,8 @@ def new(tmp_path):
 
 def test_a_second_attempt_keeps_the_replication_factor_and_tiering(old, new, mirror, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    section = (ROOT / "docs/mirror.md").read_text().partition("## A second attempt")[2].partition("\n##")[0]
+    page = (ROOT / "docs/second-migration.md").read_text()
+    section = page.partition("## A second attempt")[2].partition("\n##")[0]
     commands = re.findall(r"\$ kbroker ((?:topic|export|import) .*) --command-config (old|new)", section)
     for topic in "orders", "invoices", "earlier-stage":
         old.produce(old.create_topic(topic, 6, {"retention.ms": "86400000"}), "first", partition=0)
