@@ -1,4 +1,4 @@
-"""Backup and restore by the commands of docs/backup.md."""
+"""Backup and restore by the commands of docs/file-backups.md."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tests.support.peers import ROOT
 
 def test_a_restored_backup_has_records_and_offsets_and_takes_new_records(tmp_path):
     section = (
-        (ROOT / "docs" / "backup.md")
+        (ROOT / "docs" / "file-backups.md")
         .read_text()
-        .split("## File-level backups and snapshots")[1]
+        .split("## Copying a data directory")[1]
         .split("\n## ")[0]
     )
     with Broker(data_dir=tmp_path / "data") as broker, connect(broker) as client:
