@@ -15,6 +15,9 @@ it must copy. Each leader treats the bytes that it copies as the load of the oth
 - If the other leaders exceed their baseline, for example because a leadership has moved, the excess is subtracted from
   this leader's baseline producer rate. Otherwise the limits of all leaders could add up to a disk's full speed.
 
+A leader therefore notices new load on another leader only if it replicates those partitions, and lowers its limit only
+once it copies more in total than at the baseline. If that other leader sets no limit, the follower catches up more slowly.
+
 The limit never falls below a *floor*, which is `RATE_FRACTION` of the bandwidth that producers are guaranteed on a
 saturated disk (`PRODUCERS_FRACTION_MIN`). Without the floor, a leader with little traffic would have no room for another
 producer. An idle leader cannot measure its disk's speed, so the follower reports the speed of its own disk.

@@ -42,7 +42,7 @@ ALARMS = (
 )
 # Seconds of one disk's rate that the producers have in flight together.
 IN_FLIGHT_SECONDS = 12
-# The next three figures are from docs/failures.md and docs/reference/failover.md. They are not imported from the broker,
+# The next three figures are from docs/overload.md. They are not imported from the broker,
 # so that a change of the broker cannot move its own limit.
 # Slowed producers keep this share of their rate. With equal disks, a catch-up then takes five times the outage.
 SLOWED_SHARE = 0.8
