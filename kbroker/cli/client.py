@@ -178,7 +178,10 @@ async def list_(
 
 
 def _fitted_table(rows: Sequence[Row]) -> Table:
-    """Return the client table, without its least informative columns if the terminal is narrow."""
+    """Return the client table, without its least informative columns if the terminal is narrow.
+
+    These are the software and its version, and also the user if all users are ANONYMOUS.
+    """
     if shutil.get_terminal_size().columns >= WIDE_COLUMNS:
         return CLIENTS
     narrow = CLIENTS.without("software", "version")
