@@ -33,16 +33,29 @@ nav:
           - Tutorial: tutorial.md
           - Install and start: installing.md
           - Connect a client: clients.md
-          - Command line: cli.md
           - Web console: console.md
+      - Command line:
+          - Basics and profiles: cli.md
+          - Topics and configs: topics.md
+          - Produce: producing.md
+          - Consume: consuming.md
+          - Lag and offset resets: consumer-groups.md
+          - Hanging transactions: transactions.md
+          - Health checks: health-checks.md
       - Build:
           - Guarantees: guarantees.md
           - Run a job queue: job-queue.md
           - Keep topics and ACLs in git: apply.md
+          - Prune topics and ACLs: pruning.md
           - Schema registry: schema-registry.md
           - Records with schemas: records-with-schemas.md
       - Test:
           - Brokers in your tests: testing.md
+          - A service that consumes: testing-consumers.md
+          - Schemas in tests: testing-schemas.md
+          - TLS and ACLs in tests: testing-security.md
+          - Failover in tests: testing-failover.md
+          - An external cluster: testing-external.md
           - Faults on command: faults.md
           - Recipes for six bugs: recipes.md
       - Deploy:
@@ -55,26 +68,40 @@ nav:
           - Sizing: sizing.md
           - Migrate from Kafka: moving.md
           - Mirror a cluster: mirror.md
+          - Repeat a migration: second-migration.md
       - Secure:
           - Listeners and users: security.md
           - TLS and mTLS certificates: certificates.md
-          - ACLs and audit: authorization.md
+          - OAuth: oauth.md
+          - ACLs: authorization.md
+          - Audit log: audit-log.md
           - Quotas: quotas.md
+          - A secure development cluster: secure-dev-cluster.md
       - Operate:
           - Monitoring: monitoring.md
           - Failover: failures.md
+          - Stop and restart a broker: restarting.md
+          - Overload: overload.md
           - Add and decommission brokers: resizing.md
+          - Replication factor: replication-factor.md
           - Voters: voters.md
           - Upgrade: upgrading.md
           - Change a Helm release: kubernetes-changes.md
       - Keep data:
           - Disks: disks.md
+          - Disk space: disk-space.md
           - Corruption and repair: damage.md
           - Backup: backup.md
-          - Tiered storage: tiering.md
+          - File-level backups: file-backups.md
           - What the backup and tiering survive: bucket-faults.md
           - What the bucket costs: costs.md
           - Drills: drills.md
+      - Tiered storage:
+          - Tier a topic: tiering.md
+          - Clients of tiered topics: tiered-clients.md
+          - Change the bucket prefix: bucket-prefix.md
+          - Lost records: tiered-losses.md
+          - Restore and recover: tiered-recovery.md
       - When something fails:
           - Troubleshooting: operating.md
           - A broker is down: broker-down.md
@@ -100,46 +127,15 @@ nav:
           - Limits: reference/limits.md
           - Performance benchmarks: reference/performance.md
       - Clients:
-          - Client settings: reference/clients.md
           - Tested clients: repository/tests/compat/README.md
           - Known bugs of clients: reference/client-bugs.md
           - Consumer groups: reference/groups.md
           - Share groups: reference/share-groups.md
           - Dead letters: dead-letters.md
           - Streams groups: reference/streams-groups.md
-      - Tools:
-          - Command line behaviour: reference/cli.md
-          - Kafka's tools: reference/kafka-tools.md
-          - Console: reference/console.md
-          - Rules of apply: reference/apply.md
-          - Fixtures: reference/testing.md
-          - Fault injection: reference/faults.md
-      - Schemas:
-          - Registry API: reference/schema-registry.md
-          - Schema compatibility: reference/schema-compatibility.md
-          - Encoding and decoding: reference/records-with-schemas.md
-      - Deployment:
-          - Image: reference/image.md
-          - Helm chart behaviour: reference/kubernetes.md
-          - GKE: reference/gke.md
-          - Resources: reference/resources.md
-          - Admin port, logs and traces: reference/monitoring.md
-          - Migration: reference/migration.md
-          - Mirror: reference/mirror.md
-      - Cluster:
-          - Membership and moves: reference/cluster.md
-          - Durability: reference/durability.md
-          - Failure handling: reference/failover.md
-          - Graceful shutdown: reference/shutdown.md
-          - Files and space: reference/disks.md
-          - Damaged files: reference/damage.md
-          - Backup guarantees: reference/backup.md
-          - Rules of recovery: reference/recovery.md
-          - Rules of tiered topics: reference/tiering.md
-      - Security:
-          - Authentication: reference/security.md
-          - Keystores and truststores: reference/certificates.md
-          - ACL rules and audit lines: reference/authorization.md
+      - Kafka's tools: reference/kafka-tools.md
+      - Schema compatibility: reference/schema-compatibility.md
+      - GKE: reference/gke.md
   - Internals:
       - Overview: internals/README.md
       - Design:

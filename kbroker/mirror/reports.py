@@ -214,7 +214,7 @@ class Report(NamedTuple):
             return []
         start_over = (
             "If you have gone back to the source, it is simplest to start over. Follow the steps under "
-            '"A second attempt" in docs/mirror.md, which preserve the replication factor and '
+            '"A second attempt" in docs/second-migration.md, which preserve the replication factor and '
             "tiering. In those steps, you stop the mirror and the clients of this "
             f"attempt in both clusters, and delete {', '.join(changed)} at the target, "
             f"{self._loss_of(changed)}."

@@ -353,7 +353,7 @@ class LoadCache(Generic[K, V]):
         if is_loss(error):
             cure = (
                 "put the object back in the bucket. Run `kbroker backup verify URL` to list all lost objects "
-                "(docs/tiering.md#an-object-is-lost)"
+                "(docs/tiered-losses.md#an-object-is-lost)"
             )
             logger.error("tiered records unreadable", why=str(error), cure=cure)
         elif isinstance(error, BucketError):

@@ -30,7 +30,7 @@ def test_a_second_attempt_keeps_the_replication_factor_and_tiering(old, new, mir
     run(new, "config", "set", "topic", "earlier-stage", "retention.ms=-1")
     old.produce("orders", "second", partition=0)
     (tmp_path / re.search(r"kbroker export (\S+)", section)[1]).write_text("from an earlier attempt")
-    assert '"A second attempt" in docs/mirror.md' in mirror("promote", "--dry-run", code=1).stderr
+    assert '"A second attempt" in docs/second-migration.md' in mirror("promote", "--dry-run", code=1).stderr
 
     for command, side in commands:
         consent = ["--yes"] if command.startswith("topic delete") else []

@@ -139,12 +139,12 @@ def test_a_cell_is_long_from_fifty_words_on_and_an_escaped_bar_does_not_end_it()
     assert [long] == long_cells(f"{long}\n\n|{short}|{long}|\n")
 
 
-def test_the_reference_has_no_long_cells():
-    pages = (pages_in(parts()["Reference"]) & own_pages()) - GENERATED
+def test_the_guide_and_the_reference_have_no_long_cells():
+    pages = ((pages_in(parts()["Guide"]) | pages_in(parts()["Reference"])) & own_pages()) - GENERATED
 
     found = [(page, cell) for page in pages for cell in long_cells((manual.ROOT / "docs" / page).read_text())]
 
-    assert "reference/cli.md" in pages
+    assert {"cli.md", "reference/limits.md"} <= pages
     assert [] == found, "make a section of each of these cells"
 
 

@@ -275,7 +275,7 @@ def verify(bucket: Bucket, at_ms: int | None, allow_partial: bool, output: str) 
             + (
                 ". Consumers cannot read past the lost tiered records, but the brokers' disks may still have "
                 "copies. Do not delete "
-                "any records until you have read docs/tiering.md#an-object-is-lost"
+                "any records until you have read docs/tiered-losses.md#an-object-is-lost"
                 if found["tiered_bytes"]
                 else ""
             )

@@ -68,7 +68,7 @@ ABOVE_SHARE = Table(
     label="above-share",
 )
 SATURATED = Table(
-    "One row for each broker whose disk has delayed writes for 5 s or more. See docs/failures.md.",
+    "One row for each broker whose disk has delayed writes for 5 s or more. See docs/overload.md.",
     Column("broker", "saturated broker", "The broker's id.", NUMBER),
     Column("seconds", "for", "How long the disk has been saturated, in seconds.", SECONDS),
     Column("bytes_per_second", "bytes/s", "The bytes of records that the disk syncs per second.", SIZE),

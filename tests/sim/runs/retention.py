@@ -30,9 +30,9 @@ MIN_AGE_SECONDS = 2.0
 # A disk may end so far below its share, and a segment further: other brokers step too, and have other segments.
 SLACK_PERCENT = 6
 SECONDS_MAX = 200.0
-# docs/disks.md asks for room for 15 s of writes above the share, but these disks may have room for less than 2 s. Such a
-# disk fills up again after each deletion, so its broker may catch up only under a lower load. The producers therefore
-# halve their rate once a disk has filled up this often during a rebuild or a removal.
+# docs/disk-space.md asks for room for 15 s of writes above the threshold, but these disks may have room for less than 2 s.
+# Such a disk fills up again after each deletion, so its broker may catch up only under a lower load. The producers
+# therefore halve their rate once a disk has filled up this often during a rebuild or a removal.
 FULL_DISK_EVENTS_MAX = 20
 OPTIONS = {
     "kbroker.retention.disk.min.age.ms": str(int(MIN_AGE_SECONDS * 1000)),
