@@ -5,11 +5,13 @@ import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from http.client import IncompleteRead
 
 import pytest
 from confluent_kafka import Producer
 
 from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
+from kbroker.console.pages.records import CHECKED_MATCHES_MAX
 from kbroker.testing import Cluster, FaultyBroker
 from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, hidden_fields, run_command_of
 from tests.support.waiting import eventually
@@ -213,8 +215,22 @@ def test_a_download_says_that_it_omits_records_that_could_not_be_searched(visito
 
     assert (409, False) == (asked.status, "transaction" in asked.text)
     assert all("1 record could not be searched" in each.text for each in (search, asked))
-    assert all("A download omits such records" in each.text for each in (search, asked))
-    assert 61 == len(visitor.get(asked.link("Download without them")).body.splitlines())
+    downloads = [visitor.get(each.link("Download without them")) for each in (search, asked)]
+    assert [61, 61] == [len(each.body.splitlines()) for each in downloads]
+
+
+def test_a_download_fails_at_a_late_record_that_cannot_be_searched(faulty, capsys):
+    faulty.produce("late", *[b'{"n": 1}'] * (CHECKED_MATCHES_MAX + 1), b"\xff", b'{"n": 1}')
+    with console(faulty.bootstrap_servers) as running:
+        download = partial(
+            Visitor.with_link(running.link).get, "/topics/late/download", by="jmespath", q="value.n"
+        )
+
+        with pytest.raises(IncompleteRead):
+            download()
+
+        assert CHECKED_MATCHES_MAX + 2 == len(download(partial=1).body.splitlines())
+    assert f"offset {CHECKED_MATCHES_MAX + 1} could not be searched" in capsys.readouterr().err
 
 
 def test_a_download_names_both_an_open_transaction_and_records_that_could_not_be_searched(faulty, impatient):

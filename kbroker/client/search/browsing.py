@@ -7,7 +7,7 @@ import heapq
 import math
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, Iterator, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
@@ -181,16 +181,23 @@ class Browser:
             unjudged += sum(offset not in ahead for offset in lane.unjudged)
         return Found(entries, ends, unjudged)
 
-    async def whole(self, partition: int, offsets: range) -> AsyncGenerator[Entry, None]:
-        """Yield the entries in a range of offsets, without truncating their records."""
+    async def whole(
+        self, partition: int, offsets: range, on_unjudged: Callable[[int, int], None] | None = None
+    ) -> AsyncGenerator[Entry, None]:
+        """Yield the entries in a range of offsets, without truncating their records.
+
+        `on_unjudged` gets the partition and offset of each omitted record on which the filter could not be evaluated.
+        """
         async with aclosing(self._stretches(partition, offsets, SEARCH_SPAN)) as stretches:
             async for stretch in stretches:
                 pause_at = time.monotonic() + TURN_SECONDS
-                for _, entry, is_judged in self._judged(partition, stretch):
+                for record, entry, is_judged in self._judged(partition, stretch):
                     if entry and not is_judged:
-                        entry, _ = await self._judged_with_schemas(entry)
+                        entry, is_judged = await self._judged_with_schemas(entry)
                     if entry:
                         yield entry
+                    elif not is_judged and on_unjudged is not None:
+                        on_unjudged(partition, record.offset)
                     if time.monotonic() >= pause_at:
                         await asyncio.sleep(0)
                         pause_at = time.monotonic() + TURN_SECONDS

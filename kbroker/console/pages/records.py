@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import msgspec
 from starlette.responses import Response, StreamingResponse
+from starlette.types import Send
 
 from kbroker.client.admin.isolation import READ_COMMITTED
 from kbroker.client.admin.topic_description import mirroring_of
@@ -35,6 +36,10 @@ from kbroker.console.pages.selection import (
     selection_of,
 )
 from kbroker.console.record_display import beginnings
+from kbroker.errors import KafkaError
+from kbroker.observe.logs import get_logger
+
+logger = get_logger("console")
 
 RECORDS = 50  # records per page
 # A search request returns its results so far after this time. The first request is shorter, to show results quickly.
@@ -91,6 +96,7 @@ async def browse(page: Page) -> Response:
         listing=listing,
         searches=SEARCHES,
         formats=FORMATS,
+        chosen=chosen_in(page),
         decoder=decoder_of(page),
         tail_rows_max=TAIL_ROWS_MAX,
     )
@@ -229,7 +235,7 @@ async def download(page: Page) -> Response:
 
     A file cannot say which records it omits. A page therefore explains that first if a transaction holds records
     back, or if the filter cannot be evaluated on some of the first records. Checking all records would read the
-    selection twice.
+    selection twice, so a later record of that kind aborts the download instead.
     """
     selection = await selection_of(page, await page.cluster.topic(page.name), is_whole=True)
     is_partial = bool(page.text("partial"))
@@ -248,10 +254,18 @@ async def download(page: Page) -> Response:
         return page.render(
             "download_held.html", status=409, omissions=omissions, unchecked=unchecked, chosen=chosen_in(page)
         )
-    lines = _json_lines(page, selection, start)
-    return StreamingResponse(
-        lines, headers=_attachment(f"{page.name}.jsonl"), media_type="application/x-ndjson"
-    )
+    lines = _json_lines(page, selection, start, is_partial=is_partial)
+    return _Download(lines, headers=_attachment(f"{page.name}.jsonl"), media_type="application/x-ndjson")
+
+
+class _Download(StreamingResponse):
+    """A response that stays incomplete if reading its records fails, so that the browser reports a failed download."""
+
+    async def stream_response(self, send: Send) -> None:
+        try:
+            await super().stream_response(send)
+        except (ClientError, KafkaError) as error:
+            logger.warning("download failed", why=str(error))
 
 
 async def _wait_for_transactions(page: Page, selection: Selection) -> None:
@@ -265,8 +279,18 @@ async def _wait_for_transactions(page: Page, selection: Selection) -> None:
             bounds[partition] = bounds[partition]._replace(stable=min(stable, bounds[partition].end))
 
 
-async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncIterator[bytes]:
-    """Yield the records as JSON Lines in chunks. An error aborts the response, so the browser reports a failed download."""
+async def _json_lines(
+    page: Page, selection: Selection, start: Cursor, *, is_partial: bool
+) -> AsyncIterator[bytes]:
+    """Yield the records as JSON Lines in chunks."""
+
+    def abort(partition: int, offset: int) -> None:
+        raise ClientError(
+            f"the download of {page.name}-{partition} was aborted: the record at offset {offset} could not be "
+            "searched, because its key or value could not be decoded or is not JSON. To download the other records, "
+            "add partial=1 to the download's URL"
+        )
+
     encode, chunk = msgspec.json.Encoder().encode, bytearray()
     async with page.console.clusters.of(page.visitor) as cluster:
         browser = selection.browser(
@@ -274,7 +298,7 @@ async def _json_lines(page: Page, selection: Selection, start: Cursor) -> AsyncI
         )
         for partition, bounds in selection.reader.bounds.items():
             offsets = range(max(start[partition], bounds.start), bounds.stable)
-            async with aclosing(browser.whole(partition, offsets)) as entries:
+            async with aclosing(browser.whole(partition, offsets, None if is_partial else abort)) as entries:
                 async for entry in entries:
                     if entry.note:
                         raise ClientError(
