@@ -125,6 +125,7 @@ def partition_views(stage: Stage) -> None:
     ):
         stage.measure("# partitions", request)
     stage.measure("all", cluster.DescribeLogDirsRequest(topics=None))
+    stage.measure("one partition", own.DescribeDamageRequest(topic=name, partition=0, offset=0))
 
 
 def delete_records(stage: Stage) -> None:
