@@ -9,7 +9,13 @@ from kbroker.protocol.messages.groups import SyncGroupRequest
 from kbroker.protocol.messages.own import ResetAction, ResetOffset, ResetRunningGroupRequest
 from tests.sim.checks.deliveries import Deliveries, Move
 from tests.sim.defects import planted
-from tests.sim.runs.pollers import CooperativeMembership, Poller
+from tests.sim.runs.pollers import (
+    POLL_SECONDS_MAX,
+    REBALANCE_MS,
+    ConsumerMembership,
+    CooperativeMembership,
+    Poller,
+)
 from tests.sim.runs.run import run_seed
 from tests.sim.runs.stage import Stage
 from tests.support.long import long_except
@@ -52,6 +58,25 @@ def test_a_cooperative_member_that_misses_its_assignment_still_follows_the_reset
 
     sim.until(lambda: deliveries.replay(0) == 1 and deliveries.committed == {0: 3}, what="the replay")
     assert [ErrorCode.NONE] == [each.error_code for each in lost]
+    deliveries.check_complete()
+
+
+def test_a_failover_keeps_no_new_offset_without_the_removal_of_its_partitions_holder(sim):
+    """Seed 432. The removal waited behind an unacknowledged write of the group, and the offsets overtook it."""
+    poller = reading_group(sim, ConsumerMembership)
+    deliveries = poller.deliveries
+    coordinator = sim.wait(sim.client.coordinator("g"))
+    for follower in sim.others(coordinator):
+        sim.cut(follower, coordinator)
+
+    start_reset(sim, deliveries, 1)
+    sim.run(POLL_SECONDS_MAX + REBALANCE_MS / 1000 + 0.1)
+    coordinator.kill()
+    sim.heal()
+    sim.wait(sim.client.produce("t", 0, b"d"))
+
+    sim.until(lambda: deliveries.committed == {0: 4}, what="the member continues")
+    assert 0 == deliveries.replay(0)
     deliveries.check_complete()
 
 

@@ -7,6 +7,9 @@
 3. The offsets are written as an ordinary commit, which supersedes the pending offsets of transactions.
 4. The partitions are handed out again, and their new holders fetch the offsets.
 
+In the consumer protocol, step 3 waits until the release is in the log. Otherwise a failover could keep the offsets, but
+bring back a member that was removed for holding on to a partition, and that member would overwrite them.
+
 Steps 3 and 4 begin together. A member learns of a partition only after its new assignment is committed, and that record
 follows the offsets in the same log, so the member cannot fetch the old offset.
 
@@ -18,8 +21,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kbroker.cooperative import Awaited, Steps, Work, as_long_as, slices
+from kbroker.cooperative import PAUSE, Awaited, Steps, Work, as_long_as, slices
 from kbroker.errors import ErrorCode
+from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.events import Commit, CommitResult, FetchedOffsets, Fetcher, Offset
 from kbroker.groups.running_reset.checks import Verdict, latest_offsets
 from kbroker.groups.running_reset.members import holdings
@@ -59,6 +63,7 @@ class RunningReset:
         self._names_version = topics.names_version
         self._revocation: Revocation | None = None  # set only during step 2
         self._is_advancing = False
+        self._awaits_save = False
         self._is_submitted = False  # whether the new offsets have been passed to the log
         self._timer = self._after(RESET_TIMEOUT_SECONDS, self._time_out)
 
@@ -121,8 +126,23 @@ class RunningReset:
             return self._end(ResetState.CANCELLED, ErrorCode.INCONSISTENT_GROUP_PROTOCOL, str(error))
         finally:
             self._is_advancing = False
-        if has_released:
+        if not has_released:
+            return None
+        # A classic group stores no change before its next assignment, which must follow the offsets.
+        if isinstance(self._hosted.group, ClassicGroup) or not self._hosted.is_behind:
             self._write()
+        elif not self._awaits_save:
+            self._awaits_save = True
+            self._context.queue.add(as_long_as(lambda: self.is_in_progress, self._advance_once_saved()))
+
+    def _advance_once_saved(self) -> Steps[None]:
+        """Continue once the release is in the log. After a failed write, the group's next event tries again."""
+        yield PAUSE  # the group may still be performing the effects of its latest event
+        self._hosted.when_saved(saved := Awaited[ErrorCode]())
+        error = yield from saved
+        self._awaits_save = False
+        if not error:
+            self.advance()
 
     def _deleted_topic(self) -> str | None:
         if self._names_version == self._topics.names_version:
