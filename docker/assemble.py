@@ -33,6 +33,8 @@ BILL = Path("usr/share/kbroker/bom.json")
 
 # Only the docstrings of this package are ever shown, by --help. The image has no pydoc.
 COMMANDS = SITE / "kbroker" / "cli"
+# These packages never read the annotations of their functions. Other packages may, as `functools.singledispatch` does.
+UNANNOTATED = ("kbroker", "anyio", "click", "jinja2", "rich", "starlette", "uvicorn")
 DOCUMENTED = (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
 # PEP 552: bytecode that is not checked against its source. The source's hash follows.
 PYC_HEADER = MAGIC_NUMBER + (1).to_bytes(4, "little")
@@ -179,6 +181,8 @@ def keep_only_bytecode(image: Image, folder: Path, *, assertions: bool) -> None:
         tree = ast.parse(text, path)
         if not path.is_relative_to(COMMANDS):
             empty_docstrings(tree)
+        if any(path.is_relative_to(SITE / name) for name in UNANNOTATED):
+            remove_function_annotations(tree)
         code = compile(tree, path, "exec", dont_inherit=True, optimize=0 if assertions else 2)
         source.with_suffix(".pyc").write_bytes(PYC_HEADER + source_hash(text) + marshal.dumps(code))
         source.unlink()
@@ -189,6 +193,15 @@ def empty_docstrings(tree: ast.Module) -> None:
     for node in ast.walk(tree):
         if isinstance(node, DOCUMENTED) and ast.get_docstring(node, clean=False):
             node.body[0].value.value = ""
+
+
+def remove_function_annotations(tree: ast.Module) -> None:
+    """Keep only the annotations of variables, from which dataclasses and named tuples get their fields."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.arg):
+            node.annotation = None
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            node.returns = None
 
 
 def add_shared_libraries(image: Image) -> None:
