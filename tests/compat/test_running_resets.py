@@ -141,7 +141,8 @@ def test_every_client_follows_a_skip_and_a_rewind_and_loses_no_other_record(
             resets = [threads.submit(group.reset, partition, offset) for group in groups]
             while wait(resets, timeout=0.3).not_done:
                 write(BUSY)
-        assert [] == [str(error) for each in resets if (error := each.exception())]
+        errors = [str(error) for each in resets if (error := each.exception())]
+        assert not errors, "\n".join(errors)
 
     reset_all(SKIPPED, SKIPPED_TO)
     producer.end(commit=True)

@@ -17,7 +17,9 @@ each_partition = pytest.mark.parametrize(
 
 @pytest.fixture
 def classic():
-    return ClassicWithholding(frozenset((topic, at) for topic, some in WITHHELD.items() for at in some), 1)
+    return ClassicWithholding(
+        frozenset((topic, at) for topic, some in WITHHELD.items() for at in some), 1, 0, []
+    )
 
 
 @pytest.fixture
@@ -46,12 +48,14 @@ def test_a_classic_assignment_keeps_its_other_partitions_and_its_user_data(class
 
 @each_partition
 def test_one_owned_partition_of_one_member_requires_a_new_announcement(classic, topic, at, is_withheld):
-    assert not classic.is_confirmed_by([owning()])
+    assert not classic.is_confirmed_by([("a", owning())])
     classic.note_announcement()
 
-    subscriptions = [owning(), owning(other=[1], **{topic: [9, at]}), owning()]
+    subscriptions = [("a", owning()), ("b", owning(other=[1], **{topic: [9, at]})), ("c", owning())]
 
-    assert [not is_withheld] * 2 == [classic.is_confirmed_by(each) for each in (subscriptions, [owning()])]
+    assert [not is_withheld] * 2 == [
+        classic.is_confirmed_by(each) for each in (subscriptions, subscriptions[:1])
+    ]
 
 
 @each_partition

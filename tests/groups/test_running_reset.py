@@ -66,6 +66,7 @@ class Eager(Reader):
     """A classic member that gives up all its partitions before it joins."""
 
     keeps_partitions = False
+    version = 1  # of its subscription
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -83,7 +84,7 @@ class Eager(Reader):
         if not self.keeps_partitions:
             self.positions = {}
         owned = [m.TopicPartition(topic="t", partitions=list(self.positions))]
-        metadata = m.write(m.ConsumerProtocolSubscription(topics=["t"], owned_partitions=owned), 1)
+        metadata = m.write(m.ConsumerProtocolSubscription(topics=["t"], owned_partitions=owned), self.version)
         ids = self.id, self.instance_id, self.name, self.host
         self.send(
             Join(self.joined, *ids, LONG_MS, LONG_MS, "consumer", (Protocol("range", metadata),), False, True)
@@ -134,6 +135,20 @@ class Eager(Reader):
 
 class Cooperative(Eager):
     keeps_partitions = True
+
+
+class Dropping(Eager):
+    """Like kafka-python, it keeps its positions without listing them, and can drop an assignment and join again."""
+
+    keeps_partitions, version = True, 0
+    drops = 0
+
+    def adopt(self, assignment):
+        if self.drops:
+            self.drops -= 1
+            return self.join()
+        super().adopt(assignment)
+        self.next = self.beat
 
 
 class Modern(Reader):
@@ -315,6 +330,17 @@ def test_a_member_that_is_faster_than_the_log_does_not_fetch_the_old_offset(kind
         stage.house.settle()
 
     assert AFTER == stage.positions()
+
+
+@pytest.mark.parametrize("drops", range(4))
+def test_a_holder_that_drops_its_assignments_still_reads_from_the_new_offset(drops):
+    stage = Stage((Dropping, Dropping))
+    stage.holder().drops = drops
+
+    stage.start()
+    stage.run(100)
+
+    assert (ResetState.WRITTEN, AFTER) == (stage.finish().state, stage.positions())
 
 
 def test_a_commit_from_before_the_reset_is_fenced_in_a_consumer_group():

@@ -685,6 +685,8 @@ class ClassicGroup:
         member.live_until(at)
         if at < self.alarm_at:
             self.alarm_at = at
+        if self._withholding is not None:
+            self._withholding.note_heartbeat(member.member_id, event.generation)
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is GroupState.PREPARING else ErrorCode.NONE
 
     # -- LeaveGroup

@@ -5,6 +5,10 @@ them. That rebalance only *announces* the loss: a cooperative member revokes a p
 without it. A second rebalance confirms it, because a member finishes revoking, and commits, before it joins again. A
 member that missed its SyncGroup response still lists the partition as its own in that join, so the loss is announced again.
 
+A subscription of version 0 lists no partitions, and its member should revoke all of them before it joins. But kafka-python
+keeps its positions until it applies the next assignment, and drops one that arrives between two polls. It then joins again
+without having sent a heartbeat. So such a member confirms the loss only after a heartbeat in a later generation.
+
 The withholding is not stored. A coordinator of any version must still hand the partitions out after a failover, so the
 group's record gets a placeholder member. Its session expires as soon as it is loaded, which starts a rebalance.
 """
@@ -41,24 +45,38 @@ class ClassicWithholding:
 
     placeholder = PLACEHOLDER
 
-    def __init__(self, partitions: frozenset[PartitionKey], timeout_ms: int) -> None:
+    def __init__(
+        self, partitions: frozenset[PartitionKey], timeout_ms: int, generation: int, member_ids: Iterable[str]
+    ) -> None:
+        """`generation` and `member_ids` describe the group before the withholding."""
         self.timeout_ms = timeout_ms  # the longest that a rebalance waits for a member
         # Whether all members of a generation have received an assignment without the partitions.
         self._is_announced = False
         # Whether the leader has sent an assignment that could not be decoded, and so may have contained the partitions.
         self.has_failed = False
         self._partitions = partitions
+        self._generation = generation
+        # The original members that have sent no heartbeat in a generation without the partitions.
+        self._silent = set(member_ids)
+
+    def note_heartbeat(self, member_id: str, generation: int) -> None:
+        """Record a member's heartbeat in the current generation."""
+        if generation > self._generation:
+            self._silent.discard(member_id)
 
     def note_announcement(self) -> None:
         """Record that every member has been sent an assignment without the partitions."""
         self._is_announced = True
 
-    def is_confirmed_by(self, subscriptions: Iterable[bytes]) -> bool:
-        """Return whether a new generation's subscriptions show that the members have revoked the partitions.
+    def is_confirmed_by(self, subscriptions: Iterable[tuple[str, bytes]]) -> bool:
+        """Return whether a new generation's member ids and subscriptions show that the partitions are revoked.
 
-        A member that still owns one has missed its assignment, so the loss must be announced again.
+        A member that may still own one has missed its assignment, so the loss must be announced again.
         """
-        self._is_announced = self._is_announced and not any(map(self.is_owned_in, subscriptions))
+        self._is_announced = self._is_announced and not any(
+            self.is_owned_in(subscription) or (member_id in self._silent and m.version_of(subscription) == 0)
+            for member_id, subscription in subscriptions
+        )
         return self._is_announced
 
     def is_owned_in(self, subscription: bytes) -> bool:

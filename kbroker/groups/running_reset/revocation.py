@@ -63,7 +63,7 @@ class Revocation:
         if group.is_synced:
             withholding.note_announcement()
             self._hosted.handle(Withhold(withholding))
-        subscriptions = (each.metadata(group.protocol_name) for each in group.each_member())
+        subscriptions = ((each.member_id, each.metadata(group.protocol_name)) for each in group.each_member())
         return group.state is GroupState.COMPLETING and withholding.is_confirmed_by(subscriptions)
 
     def end(self) -> None:
@@ -77,7 +77,8 @@ class Revocation:
             raise CannotWithhold(reason)
         self._group = group
         if isinstance(group, ClassicGroup):
-            self._classic = ClassicWithholding(self._partitions, _TIMEOUT_MS)
+            member_ids = (each.member_id for each in group.each_member())
+            self._classic = ClassicWithholding(self._partitions, _TIMEOUT_MS, group.generation, member_ids)
             return self._hosted.handle(Withhold(self._classic))
         by_id: dict[bytes, set[int]] = {}
         for topic, at in self._partitions:
