@@ -105,6 +105,11 @@ def test_a_seed_gives_the_same_traffic_in_another_process_with_other_hashes():
     assert run_seed(7, fault_seconds=3).digest in other.stdout, other.stderr
 
 
+@pytest.mark.long
+def test_a_broker_without_fsync_may_find_damage_in_a_file_whose_fsync_failed():
+    assert run_seed(77).failure is None
+
+
 def test_runs_fail_if_one_kind_of_fault_never_took_effect(capsys):
     counts = Counter([*KINDS, *WORK])
     outcomes = [Outcome(seed, 1.0, 1, counts, "", None) for seed in range(COVERING_SEEDS_MIN)]

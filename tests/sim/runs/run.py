@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import re
 import traceback
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -322,6 +323,10 @@ def _damage_found(broker: SimBroker) -> list[str]:
     dropped = broker.lines("log dropped") if broker.lines("log directory full") else []
     emptied = [f"{word} " for line in dropped for word in line.split() if word.startswith("partition=")]
     lines = [line for event in DAMAGE_FOUND for line in broker.lines(event)]
+    if not broker.syncs_records:
+        # Without fsync, startup trusts the page cache (decision 0034), so a file whose fsync failed can really be damaged.
+        failed = re.findall(r"sync failed: '(.*?)'", "\n".join(broker.lines("log directory failed")))
+        lines = [line for line in lines if not any(path in line for path in failed)]
     return [
         line for line in lines if not ("is missing records" in line and any(each in line for each in emptied))
     ]
