@@ -61,7 +61,7 @@ def test_a_cooperative_member_that_misses_its_assignment_still_follows_the_reset
     deliveries.check_complete()
 
 
-def test_a_failover_keeps_no_new_offset_without_the_removal_of_its_partitions_holder(sim):
+def test_the_new_offset_is_not_written_before_the_removal_of_its_member(sim):
     """Seed 432. The removal waited behind an unacknowledged write of the group, and the offsets overtook it."""
     poller = reading_group(sim, ConsumerMembership)
     deliveries = poller.deliveries

@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING
 
 from kbroker.cooperative import PAUSE, Awaited, Steps, Work, as_long_as, slices
 from kbroker.errors import ErrorCode
-from kbroker.groups.classic.group import ClassicGroup
 from kbroker.groups.events import Commit, CommitResult, FetchedOffsets, Fetcher, Offset
 from kbroker.groups.running_reset.checks import Verdict, latest_offsets
 from kbroker.groups.running_reset.members import holdings
@@ -63,7 +62,7 @@ class RunningReset:
         self._names_version = topics.names_version
         self._revocation: Revocation | None = None  # set only during step 2
         self._is_advancing = False
-        self._awaits_save = False
+        self._awaits_save = False  # whether `_advance_once_saved` is running
         self._is_submitted = False  # whether the new offsets have been passed to the log
         self._timer = self._after(RESET_TIMEOUT_SECONDS, self._time_out)
 
@@ -114,22 +113,21 @@ class RunningReset:
     def advance(self) -> None:
         """Take the next step, if the group's latest event allows one."""
         # The revocation sends events to the group, and each of them leads back here.
-        if self._revocation is None or self._is_advancing:
+        if (revocation := self._revocation) is None or self._is_advancing:
             return
         if deleted := self._deleted_topic():
             why = f"the topic {deleted} was deleted"
             return self._end(ResetState.CANCELLED, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, why)
         self._is_advancing = True
         try:
-            has_released = self._revocation.advance()
+            has_released = revocation.advance()
         except CannotWithhold as error:
             return self._end(ResetState.CANCELLED, ErrorCode.INCONSISTENT_GROUP_PROTOCOL, str(error))
         finally:
             self._is_advancing = False
         if not has_released:
             return None
-        # A classic group stores no change before its next assignment, which must follow the offsets.
-        if isinstance(self._hosted.group, ClassicGroup) or not self._hosted.is_behind:
+        if not revocation.has_unsaved_changes:
             self._write()
         elif not self._awaits_save:
             self._awaits_save = True

@@ -66,6 +66,14 @@ class Revocation:
         subscriptions = ((each.member_id, each.metadata(group.protocol_name)) for each in group.each_member())
         return group.state is GroupState.COMPLETING and withholding.is_confirmed_by(subscriptions)
 
+    @property
+    def has_unsaved_changes(self) -> bool:
+        """Whether changes of the group must reach the log before the new offsets do.
+
+        This is never true for a classic group. It stores no change before its next assignment, which follows the offsets.
+        """
+        return not isinstance(self._hosted.group, ClassicGroup) and self._hosted.is_behind
+
     def end(self) -> None:
         """Let the group hand the partitions out again."""
         group, self._group = self._group, None
