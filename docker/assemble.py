@@ -34,7 +34,7 @@ BILL = Path("usr/share/kbroker/bom.json")
 # Only the docstrings of this package are ever shown, by --help. The image has no pydoc.
 COMMANDS = SITE / "kbroker" / "cli"
 # These packages never read the annotations of their functions. Other packages may, as `functools.singledispatch` does.
-UNANNOTATED = ("kbroker", "anyio", "click", "jinja2", "rich", "starlette", "uvicorn")
+PACKAGES_WITH_UNUSED_ANNOTATIONS = ("kbroker", "anyio", "click", "jinja2", "rich", "starlette", "uvicorn")
 DOCUMENTED = (ast.Module, ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)
 # PEP 552: bytecode that is not checked against its source. The source's hash follows.
 PYC_HEADER = MAGIC_NUMBER + (1).to_bytes(4, "little")
@@ -181,7 +181,7 @@ def keep_only_bytecode(image: Image, folder: Path, *, assertions: bool) -> None:
         tree = ast.parse(text, path)
         if not path.is_relative_to(COMMANDS):
             empty_docstrings(tree)
-        if any(path.is_relative_to(SITE / name) for name in UNANNOTATED):
+        if any(path.is_relative_to(SITE / name) for name in PACKAGES_WITH_UNUSED_ANNOTATIONS):
             remove_function_annotations(tree)
         code = compile(tree, path, "exec", dont_inherit=True, optimize=0 if assertions else 2)
         source.with_suffix(".pyc").write_bytes(PYC_HEADER + source_hash(text) + marshal.dumps(code))
