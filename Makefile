@@ -165,11 +165,12 @@ fuzz: $(DEV_STAMP)  ## feed mutated input to the parsers (ROUNDS=200000; SEED=N 
 fuzz-patterns: $(DEV_STAMP)  ## search every regular expression for input that takes more than linear time (TEXTS=1000 for each; SEED=N repeats a run)
 	$(BIN)/python -m tools.patterns --seed $(or $(SEED),$(shell date +%s)) --rounds $(or $(TEXTS),1000)
 
-MUTATED ?= kbroker/storage/log_writer.py kbroker/storage/flushing kbroker/storage/journal kbroker/replication/partition.py \
-	kbroker/replication/append_waiters.py kbroker/replication/producer_checks.py
-MUTANT_TESTS ?= tests/storage tests/replication tests/transactions tests/node/test_slow_logs.py tests/server/test_produce_pass.py
-mutants: $(DEV_STAMP)  ## list the statements of MUTATED that can be deleted or inverted while MUTANT_TESTS pass (ARGS="--count 150 --seconds 5")
-	$(BIN)/python -m tools.mutants $(MUTATED) $(ARGS) -- $(MUTANT_TESTS) -m 'not long' --hypothesis-profile=short $(PYTEST_ARGS)
+# The omitted folders need other programs, or take minutes for each test.
+MUTANT_TESTS ?= $(filter-out $(addprefix tests/,compat faults image kubernetes browser readme),$(wildcard tests/*))
+mutants: export PYTHONHASHSEED = 0
+mutants: $(DEV_STAMP)  ## list the small edits to changed lines that no test notices (SINCE=main; MUTATED=PATH; ARGS=--help)
+	@$(BIN)/python -m tools.mutants $(MUTATED) $(if $(SINCE),--since '$(SINCE)') --tests $(MUTANT_TESTS) $(ARGS) \
+		-- -m 'not long and not needs_kafka' --hypothesis-profile=short $(PYTEST_ARGS)
 
 compiled: $(COMPILED_STAMP)  ## compile the Produce, Fetch and commit paths, as in a wheel (needs a C compiler)
 
@@ -289,7 +290,7 @@ newest-python: $(RUN_STAMP)
 # --- The parts of `make everything`. Each runs by itself, and tests/README.md says which change needs which part.
 
 PARTS := unit compiled platforms 3.13 3.14 3.15 fuzz clients kafka faults failover containers kubernetes \
-	sim seeds histories disks backup tiering mistakes
+	sim seeds histories disks backup tiering mistakes trash
 
 everything:  ## run all tests at full size, on every Python and against Apache Kafka (hours; one part: everything-unit)
 	@$(MAKE) -k $(PARTS:%=everything-%)
@@ -341,7 +342,7 @@ everything-histories:
 everything-disks:
 	@$(MAKE) -k seeds-overload seeds-retention SEEDS=150
 
-everything-backup everything-tiering everything-mistakes:
+everything-backup everything-tiering everything-mistakes everything-trash:
 	@$(MAKE) $(@:everything-%=seeds-%) SEEDS=500
 
 compiled-%:
