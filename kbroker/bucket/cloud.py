@@ -17,7 +17,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import timedelta
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -128,17 +128,25 @@ class CloudBucket:
     def list(self, folder: str = "", after: str = "") -> Iterator[Listed]:
         """Yield the objects below a folder.
 
-        Only the request for the first page is repeated with longer read timeouts. Later pages use the timeout that
-        succeeded.
+        obstore cannot repeat a single page with another client. After a stall, the listing therefore resumes after its last
+        name, with the longer read timeout. That could skip objects in a store that lists them unsorted, so it then fails.
         """
-
-        def begin(client: Any) -> Iterator[Any]:
-            pages = iter(client.list(folder.strip("/") or None, offset=after or None, chunk_size=1000))
-            return chain(tuple(islice(pages, 1)), pages)
-
+        limits, last, is_sorted = STALL_SECONDS[1:], "", True
         with self._errors_named(Operation.LIST):
-            for page in self._request(begin, STALL_SECONDS[1:]):
-                yield from (Listed(each["path"], each["size"]) for each in page)
+            for seconds in limits:
+                client, resumed = self._client(seconds), last
+                try:
+                    pages = client.list(
+                        folder.strip("/") or None, offset=max(after, last) or None, chunk_size=1000
+                    )
+                    for each in chain.from_iterable(pages):
+                        if (name := each["path"]) > resumed:  # a store may ignore the offset
+                            is_sorted, last = is_sorted and name > last, name
+                            yield Listed(name, each["size"])
+                    return
+                except Exception as error:
+                    if seconds == limits[-1] or not (is_sorted and is_stall(error)):
+                        raise
 
     def delete(self, names: Sequence[str]) -> None:
         """Delete objects, in batches on S3 and Azure, and with parallel requests on Google Cloud Storage."""

@@ -2,7 +2,7 @@
 
 import ssl
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from datetime import UTC, datetime
 
 import pytest
@@ -444,6 +444,29 @@ def test_a_listing_has_all_its_pages_or_fails(proxy, scheme):
     assert [Listed("points/1", 1), Listed("points/2", 1)] == list(bucket_of(scheme).list("points"))
     assert "=further" in proxy.requests[1].target
     assert BucketUnavailable is failure(scheme, "list")[0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("store", ["sorted", "ignores the offset", "unsorted", "never responds"])
+def test_a_slow_later_page_resumes_a_sorted_listing_with_the_longer_limit(proxy, monkeypatch, store):
+    names = [f"points/{number:04}" for number in range(1002)]
+    first = [names[1], names[0], *names[2:1000]] if store == "unsorted" else names[:1000]
+
+    def respond(request):
+        if "continuation-token" in request.target or (store == "never responds" and proxy.requests[1:]):
+            return proxy.hang(request)
+        if "start-after=prod%2Fpoints%2F0999" not in request.target:
+            return listing({f"prod/{name}": 1 for name in first}, "further")
+        return listing({f"prod/{name}": 1 for name in names[0 if store != "sorted" else 1000 :]}, None)
+
+    monkeypatch.setattr(cloud, "STALL_SECONDS", (0.1, 0.5, 0.6 if store == "never responds" else 50))
+    proxy.store, found = respond, []
+    is_complete = store in ("sorted", "ignores the offset")
+
+    with nullcontext() if is_complete else pytest.raises(BucketUnavailable):
+        found.extend(each.name for each in bucket_of().list("points"))
+
+    assert (names if is_complete else first) == found
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)
