@@ -9,11 +9,13 @@ _TOKEN = re.compile(
     rf"{_ESCAPE}|\[\^?\]?(?:{_ESCAPE}|[^\]\\])*+\]|\(\?[a-zA-Z-]+\)|\(\?<(?=[A-Za-z])|(\[.*)|.", re.DOTALL
 )
 _MEMBER = re.compile(rf"{_ESCAPE}|&&|.", re.DOTALL)
-_POSIX = {
+# The members of the classes such as \p{Alnum}, for the flag re.ASCII.
+POSIX_CLASSES = {
     "Alnum": "a-zA-Z0-9",
     "Alpha": "a-zA-Z",
     "ASCII": r"\x00-\x7f",
     "Blank": r" \t",
+    "Cntrl": r"\x00-\x1f\x7f",
     "Digit": "0-9",
     "Graph": "!-~",
     "Lower": "a-z",
@@ -80,6 +82,6 @@ def _members(content: str) -> str:
 
 
 def _posix(token: str) -> str:
-    if token[3:-1] not in _POSIX:
+    if token[3:-1] not in POSIX_CLASSES:
         raise re.error(f"{token} is not supported")
-    return _POSIX[token[3:-1]]
+    return POSIX_CLASSES[token[3:-1]]

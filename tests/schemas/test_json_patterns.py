@@ -40,6 +40,16 @@ def accepts(codec, value):
         (r"^[\p{L}\_\'\-]+\@$", "ë_'-@", "ë\\@"),
         (r"^[\w-.]+\\d-$", "a-.\\d-", "/\\d-"),
         (r"(?i)\Aab\Z", "AB", "AabZ"),
+        (r"^\p{Alnum}+$", "aZ09", "aë"),
+        (r"^\p{Digit}{2}-\p{XDigit}\p{Blank}\p{Cntrl}$", "12-f\t\x7f", "12-g\t\x7f"),
+        (r"^\p{Punct}\p{Graph}\p{Print}\p{Space}$", "]\\ \v", "]\\ \xa0"),
+        (r"^[\p{Digit}-_\p{L}]+[x]\p{Digit}$", "1-_ëx2", "1:x2"),
+        (r"^\P{Digit}[\P{Alnum}x]+$", "ëx😀 ", "ëy"),
+        (r"^[^\p{Digit}\]\p{Space}]+$", "a[", "a]"),
+        (r"^\p{Alpha}\p{Upper}\p{Lower}$", "ëËë", "ëëë"),
+        (r"^\p{Alpha}\p{Digit}$", "e1", "ë1"),
+        (r"(?i)^\p{Alpha}x$", "eX", "ëX"),
+        (r"^[\\p{Digit}]$", "D", "1"),
     ],
 )
 def test_a_pattern_has_the_meaning_that_it_has_in_javascript_or_java(pattern, valid, invalid):
@@ -65,6 +75,12 @@ def test_patterns_of_property_names_follow_the_same_rules_also_behind_a_referenc
 def test_an_invalid_pattern_is_named():
     with pytest.raises(BadData, match=r"^the schema's pattern \[a is not a valid ECMA 262"):
         codec({"pattern": "[a"}).encode('"a"')
+
+
+@pytest.mark.parametrize("pattern", [r"[\p{Alnum}&&\p{Digit}]", r"[\p{Digit}[a]]"])
+def test_a_class_that_only_java_can_combine_is_refused_and_not_misread(pattern):
+    with pytest.raises(BadData, match="is not a valid ECMA 262"):
+        codec({"pattern": pattern}).encode('"a"')
 
 
 def test_all_matches_of_a_value_share_the_time_limit_and_the_next_value_is_checked_again(monkeypatch):

@@ -29,11 +29,16 @@ from typing import Any
 
 from kbroker.schemas.data.codec import BadData, short
 from kbroker.schemas.errors import MissingLibrary
+from kbroker.security.java_patterns import POSIX_CLASSES
 
 # Keep this module's own suffix, which is .pyc if kbroker is installed as bytecode only.
 _SCRIPT = Path(__file__).with_stem("ecma_process")
 # Matches an escaped punctuation mark such as \_, or a character class that is followed by a hyphen, as in [\w-.].
 _LENIENT = re.compile(r"\\([^A-Za-z0-9])|(\\[dDsSwW]|\\[pP]\{[\w=]{1,60}\})-")
+# Matches a POSIX class name with an optional hyphen after it, any other escape, or a token that delimits a character class.
+_POSIX_TOKEN = re.compile(rf"\\([pP])\{{({'|'.join(POSIX_CLASSES)})\}}(-?)|\\.|&&|[\[\]]", re.DOTALL)
+# ECMA 262 has these names too, but for Unicode properties.
+_SHARED_NAMES = {"Alpha", "ASCII", "Lower", "Upper"}
 
 
 class _Engine:
@@ -115,7 +120,7 @@ class _Matching:
         # Confluent's Java and Python serializers also accept syntax that ECMA 262 does not have, such as (?i) and \A.
         try:
             with warnings.catch_warnings(action="ignore"):
-                return re.search(pattern, text, re.ASCII) is not None
+                return re.search(_without_posix(pattern), text, re.ASCII) is not None
         except (re.error, OverflowError):
             raise BadData(
                 f"the schema's pattern {short(pattern)} is not a valid ECMA 262 regular expression"
@@ -158,7 +163,31 @@ def _install_stand_in() -> None:
 
 @lru_cache(maxsize=500)
 def _strict(pattern: str) -> str:
-    """Rewrite two common forms that ECMA 262 allows only without the flag "u"."""
+    """Rewrite two common forms that ECMA 262 allows only without the flag "u", and Java's POSIX class names."""
+    if {found[2] for found in _POSIX_TOKEN.finditer(pattern)} - {None, *_SHARED_NAMES}:
+        pattern = _without_posix(pattern)
     return _LENIENT.sub(
         lambda found: f"{found[2]}\\x2d" if found[2] else f"\\u{{{ord(found[1]):x}}}", pattern
     )
+
+
+@lru_cache(maxsize=500)
+def _without_posix(pattern: str) -> str:
+    """Replace each of Java's POSIX class names with its ASCII characters, in a syntax that both engines read.
+
+    A pattern with Java's nested classes or intersections is left invalid, because both engines would misread it.
+    """
+    parts: list[str] = []
+    end, is_in_class = 0, False
+    for found in _POSIX_TOKEN.finditer(pattern):
+        if is_in_class and found[0] in ("[", "&&"):
+            return pattern
+        is_in_class = found[0] == "[" or (is_in_class and found[0] != "]")
+        if found[2]:
+            is_negated, member = found[1] == "P", re.compile(f"[{POSIX_CLASSES[found[2]]}]", re.ASCII)
+            codes = (code for code in range(128) if bool(member.match(chr(code))) != is_negated)
+            members = "".join(f"\\x{code:02x}" for code in codes) + "\\x80-\U0010ffff" * is_negated
+            text = members + "\\x2d" * bool(found[3]) if is_in_class else f"[{members}]{found[3]}"
+            parts += pattern[end : found.start()], text
+            end = found.end()
+    return "".join(parts) + pattern[end:]
