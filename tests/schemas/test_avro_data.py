@@ -240,6 +240,14 @@ def test_a_user_may_name_another_branch_than_the_decoded_one():
     assert b"\0\2" == codec([A, B]).encode('{"A": {"n": 1}}', decoded_as="B").data
 
 
+def test_a_number_does_not_change_its_unit_because_a_user_has_wrapped_it_in_its_branch():
+    source = codec(record("R", x=logical("long", "timestamp-millis")))
+    target = codec(record("R", x=["null", logical("long", "timestamp-micros")]))
+
+    with pytest.raises(BadData, match="from timestamp-millis to timestamp-micros"):
+        target.encode('{"x": {"long": 1}}', decoded_as="R", original=target.conversion_from(source, "R"))
+
+
 def test_a_missing_field_gets_its_default_which_has_the_stored_form():
     schema = record("A", total=MONEY)
     schema["fields"][0]["default"] = "1"
@@ -296,6 +304,15 @@ def test_json_that_does_not_fit_is_refused_with_its_field(text, reason):
     assert str(refusal.value).startswith(reason)
 
 
+@pytest.mark.parametrize("text", ['"a"', '"abc"'])
+def test_a_fixed_value_of_another_size_is_refused(text):
+    fixed = codec({"type": "fixed", "name": "F", "size": 2})
+
+    assert b"ab" == fixed.encode('"ab"').data
+    with pytest.raises(BadData):
+        fixed.encode(text)
+
+
 @pytest.mark.parametrize("text", ['"2026-11-24T10:00:00"', '"2026-11-24T10:00:00.0001Z"', '"24.11.2026"'])
 def test_a_time_is_not_guessed_or_rounded(text):
     with pytest.raises(BadData, match="is not a time such as"):
@@ -328,6 +345,7 @@ def doubling(levels):
         ),
         ("string", bytes(2 << 20), "1 MiB, the limit for decoding"),
         ("int", b"\2\2", "1 extra bytes after its last field"),
+        ("boolean", b"\2", "a boolean has the invalid value 2"),
         (STATE, b"\1", "the enum State has no entry at index -1"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",

@@ -4,19 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kbroker.schemas.avro.types import NAMED, NO_DEFAULT, Type
+from kbroker.schemas.avro.types import NAMED, NO_DEFAULT, PROMOTIONS, Type
 from kbroker.schemas.comparison import Comparison, Reasons, below
 from kbroker.schemas.json_text import shown
 from kbroker.schemas.model import Incompatibility
-
-# Type promotion: for each reader type, the other writer types that it can read.
-_PROMOTED = {
-    "long": ("int",),
-    "float": ("int", "long"),
-    "double": ("int", "long", "float"),
-    "string": ("bytes",),
-    "bytes": ("string",),
-}
 
 
 def compare(reader: Type, writer: Type) -> Reasons:
@@ -39,7 +30,7 @@ class _Resolution:
         elif reader.kind == "union":
             yield from self._union(reader, writer, path)
         elif reader.kind != writer.kind:
-            if writer.kind not in _PROMOTED.get(reader.kind, ()):
+            if reader.kind not in PROMOTIONS.get(writer.kind, ()):
                 reason = f"the reader's {_described(reader)} cannot read the writer's {_described(writer)}"
                 yield Incompatibility("TYPE_MISMATCH", path, reason)
         elif reader.inner:

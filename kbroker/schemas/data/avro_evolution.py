@@ -9,19 +9,12 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any
 
-from kbroker.schemas.avro.types import Type
+from kbroker.schemas.avro.types import PROMOTIONS, Type
 from kbroker.schemas.data.avro_types import kind_of, logical_of
 from kbroker.schemas.data.conversion import NUMBERS, Rule, number_rule, refuse
 
 _MEANINGS = {"int": "integer", "long": "integer", "enum": "string", "fixed": "bytes"}
 _TIMES = ("date", "time", "timestamp", "local-timestamp")
-_PROMOTIONS = {
-    "int": ("long", "float", "double"),
-    "long": ("float", "double"),
-    "float": ("double",),
-    "string": ("bytes",),
-    "bytes": ("string",),
-}
 
 
 def outline_of(root: Type) -> list[object]:
@@ -87,7 +80,7 @@ def branch_for(original: Type, union: Type) -> int | None:
     found = [each for each in branches if each.label == original.label]
     found += [each for each in branches if original.label in each.aliases]
     found += [each for each in branches if original.name and each.name == original.name]
-    found += [each for each in branches if each.kind in _PROMOTIONS.get(original.kind, ())]
+    found += [each for each in branches if each.kind in PROMOTIONS.get(original.kind, ())]
     if not original.name:
         found += [each for each in branches if rule_of(original, each) is not refuse]
     return branches.index(found[0]) if found else None
