@@ -1,16 +1,19 @@
 """`Users` looks up a user's SCRAM credential, in the configuration and in the cluster state.
 
-The credentials of configured users are derived from their passwords in a thread, and again when the users file changes.
+The credentials of configured users are derived from their passwords in a thread. That takes milliseconds for each user,
+so a reload derives only those of new and changed passwords. The credentials of recently removed users are remembered, so
+that a file which was read while it was being written does not lock its users out until all are derived again.
 """
 
 from __future__ import annotations
 
 import hmac
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from hashlib import blake2b
 from typing import NamedTuple, Protocol
 
+from kbroker.config.sasl_users import CONFIGURED_USERS_MAX
 from kbroker.observe import logs
 from kbroker.seams import Clock, Random, Threads, Timer
 from kbroker.security.credentials import ScramCredential
@@ -22,6 +25,10 @@ logger = logs.get_logger("security")
 RELOAD_SECONDS = 5.0
 
 Credentials = Mapping[str, Mapping[int, ScramCredential]]  # by user, then by the mechanism's code
+# A value that is equal only for the same password, or None if the user does not exist. For a configured user, it is an HMAC
+# of the password. The broker never learns a stored user's password, so it uses the credentials, which include random salts.
+PasswordId = bytes | Mapping[int, ScramCredential] | None
+Done = Callable[[BaseException | None], None]
 
 
 class StoredUsers(Protocol):
@@ -35,8 +42,11 @@ class StoredUsers(Protocol):
 
 
 class _Derived(NamedTuple):
-    fingerprint: bytes  # an HMAC of the passwords under the salt key, used to detect changes
+    salt_key: bytes
+    password_ids: Mapping[str, bytes]  # by user
     credentials: Credentials
+    # The credentials of the recently removed users and then of the current users, by password id.
+    remembered: Mapping[bytes, Mapping[int, ScramCredential]]
 
 
 class Users:
@@ -56,23 +66,29 @@ class Users:
         self._clock = clock
         self._threads = threads
         self._own_salt_key = random.getrandbits(256).to_bytes(32, "big")
-        self._derived = _Derived(b"", {})
+        self._derived = _Derived(b"", {}, {}, {})
+        self._is_loading = False
+        self._waiting: list[Done] = []  # the callbacks for the next load
         self._timer: Timer | None = None
         self._stopped = False
         self._logged_failure = ""
-        self._on_deleted: Callable[[list[str]], None] = lambda users: None
+        self._on_deleted: Callable[[Mapping[str, PasswordId]], None] = lambda users: None
 
-    def on_deleted(self, call: Callable[[list[str]], None]) -> None:
-        """Call `call` with the users that have just lost their last credential."""
+    def on_deleted(self, call: Callable[[Mapping[str, PasswordId]], None]) -> None:
+        """Call `call` with the users that have just lost their last credential, and configured users' last passwords."""
         self._on_deleted = call
 
     def stored_deleted(self, users: list[str]) -> None:
         """Handle the deletion of users from the cluster state. Those that the configuration names still exist."""
-        self._report_deleted(users, self.configured)
+        self._report_deleted((user for user in users if user not in self.configured), {})
 
-    def _report_deleted(self, users: Iterable[str], remaining: Container[str]) -> None:
-        if deleted := [user for user in users if user not in remaining]:
+    def _report_deleted(self, users: Iterable[str], former: Mapping[str, bytes]) -> None:
+        if deleted := {user: former.get(user) for user in users}:
             self._on_deleted(deleted)
+
+    def password_id(self, user: str) -> PasswordId:
+        """Return the id of the user's current password."""
+        return self._derived.password_ids.get(user) or self._stored.scram_users.get(user)
 
     @property
     def configured(self) -> Credentials:
@@ -99,9 +115,14 @@ class Users:
         found = credentials.get(mechanism.code, decoy)
         return found, found is not decoy
 
-    def start(self, done: Callable[[BaseException | None], None]) -> None:
+    def start(self, done: Done) -> None:
         """Derive the configured users' credentials, call `done` with the error or None, and keep polling for changes."""
         self._load(done)
+
+    def reload(self, then: Callable[[], None]) -> None:
+        """Reread the users file without waiting for the next poll, and call `then`, even if the file is invalid."""
+        self._waiting.append(lambda _: then())
+        self._load(self._log_failure)
 
     def stop(self) -> None:
         """Stop polling the users file."""
@@ -109,19 +130,31 @@ class Users:
         if self._timer is not None:
             self._timer.cancel()
 
-    def _load(self, done: Callable[[BaseException | None], None]) -> None:
-        def loaded(derived: _Derived | None, error: BaseException | None) -> None:
-            if derived is not None and derived is not self._derived:
-                removed = [user for user in self.configured if user not in derived.credentials]
-                self._derived = derived
-                logger.info("configured users loaded", users=len(derived.credentials))
-                self._report_deleted(removed, self._stored.scram_users)
-            if not self._stopped:
-                again = partial(self._load, self._log_failure)
-                self._timer = self._clock.call_at(self._clock.monotonic() + RELOAD_SECONDS, again)
-            done(error)
+    def _load(self, done: Done) -> None:
+        """Start a load. If one is in progress, it may have read the file already, so another load follows it."""
+        self._waiting.append(done)
+        if self._is_loading or self._stopped:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        waiting, self._waiting, self._is_loading = self._waiting, [], True
+        derive = partial(_derive, self._read_passwords, self._own_salt_key, self._salt_key, self._derived)
+        self._threads.run(derive, partial(self._loaded, waiting))
 
-        self._threads.run(partial(_derive, self._read_passwords, self._salt_key, self._derived), loaded)
+    def _loaded(self, waiting: list[Done], derived: _Derived | None, error: BaseException | None) -> None:
+        before, self._is_loading = self._derived, False
+        if derived is not None and derived is not before:
+            self._derived = derived
+            logger.info("configured users loaded", users=len(derived.credentials))
+            removed = (user for user in before.credentials if self.password_id(user) is None)
+            self._report_deleted(removed, before.password_ids)
+        if self._waiting:
+            self._load(self._log_failure)
+        elif not self._stopped:
+            again = partial(self._load, self._log_failure)
+            self._timer = self._clock.call_at(self._clock.monotonic() + RELOAD_SECONDS, again)
+        for done in waiting:
+            done(error)
 
     def _log_failure(self, error: BaseException | None) -> None:
         why = str(error or "")
@@ -130,19 +163,25 @@ class Users:
         self._logged_failure = why
 
 
-def _derive(read_passwords: Callable[[], dict[str, str]], salt_key: bytes, before: _Derived) -> _Derived:
+def _derive(
+    read_passwords: Callable[[], dict[str, str]], id_key: bytes, salt_key: bytes, before: _Derived
+) -> _Derived:
+    """Return the configured users, or `before` if nothing has changed. Unlike `salt_key`, `id_key` never changes."""
     passwords = read_passwords()
-    fingerprint = hmac.digest(salt_key, ascii(passwords).encode(), "sha256")
-    if fingerprint == before.fingerprint:
+    ids = {each[0]: hmac.digest(id_key, ascii(each).encode(), "sha256") for each in passwords.items()}
+    if (salt_key, ids) == (before.salt_key, before.password_ids):
         return before
+    former = dict(before.remembered) if salt_key == before.salt_key else {}
     credentials = {
-        user: {
+        user: former.pop(ids[user], {})
+        or {
             code: mechanism.derive(password, _salt(salt_key, user, mechanism), ITERATIONS_MIN)
             for code, mechanism in BY_CODE.items()
         }
         for user, password in passwords.items()
     }
-    return _Derived(fingerprint, credentials)
+    remembered = dict(list(former.items())[-CONFIGURED_USERS_MAX:])
+    return _Derived(salt_key, ids, credentials, remembered | {ids[user]: credentials[user] for user in ids})
 
 
 def _salt(key: bytes, user: str, mechanism: Mechanism) -> bytes:

@@ -23,6 +23,7 @@ from kbroker.protocol.messages import APIS
 from kbroker.protocol.messages.security import SaslAuthenticateResponse, SaslHandshakeResponse
 from kbroker.seams import Clock, Timer
 from kbroker.security.sasl.exchange import Accepted, Challenge, Deferred, Exchange, Outcome, Refused
+from kbroker.security.sasl.users import PasswordId
 from kbroker.server.authentication.mechanisms import Mechanisms
 from kbroker.server.authentication.pending import PendingConnections
 from kbroker.server.authentication.reports import LoginReports
@@ -84,6 +85,7 @@ class Login:
         "_state",
         "_user",
         "_version_requests",
+        "password_id",
         "password_user",
     )
 
@@ -96,6 +98,7 @@ class Login:
         self._user = ""  # set by the first successful exchange
         # The SCRAM user whose password the client has presented or is presenting. Empty for a token or a JAAS password.
         self.password_user = ""
+        self.password_id: PasswordId = None  # the password that `password_user` had when it was looked up
         self._bare = False  # whether SASL messages are sent without Kafka headers (SaslHandshake v0)
         self._exchange: Exchange | None = None
         # The login's refusal, if any. If the refusal was sent as a SASL challenge, the client's next message ends the
@@ -180,6 +183,8 @@ class Login:
 
     def _looked_up(self, user: str) -> None:
         self.password_user = self._user or user  # a re-authentication cannot change the user
+        if user == self.password_user:
+            self.password_id = self._context.mechanisms.users.password_id(user)
 
     def _begin_renewal(self, version: int) -> bool:
         now = self._context.clock.monotonic()

@@ -6,8 +6,9 @@ client would therefore keep its access for as long as it stays connected.
 Users
 -----
 A user is deleted when it has no credential left, either in the cluster state or in the configuration. The connections
-that it has at that moment are closed DELETED_USER_SECONDS later. They are closed even if the user exists again by then,
-because they were opened with the former password. A changed password closes nothing, so that a rotation causes no outage.
+that it has at that moment are closed DELETED_USER_SECONDS later, after the users file has been read once more. A
+connection stays open if the user exists again by then with the password with which that connection logged in. A changed
+password alone closes nothing, so that a rotation causes no outage.
 
 Certificates
 ------------
@@ -19,7 +20,7 @@ Both rules also cover a login or a TLS handshake that began before the change an
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING
 
@@ -28,13 +29,16 @@ from kbroker.observe import logs
 from kbroker.seams import Clock
 
 if TYPE_CHECKING:
+    from kbroker.security.sasl.users import PasswordId, Users
     from kbroker.server.authentication.login import Login
 
 logger = logs.get_logger("security")
 
 # The time for which a deleted user keeps its connections. Java and kafka-python consumers fail if a login is refused, so
-# a user that is only briefly absent must be back before its clients reconnect. The users file is reread in this time.
+# a user that is only briefly absent must be back before its clients reconnect.
 DELETED_USER_SECONDS = 10.0
+# The longest wait for the users file after that time, so that a read which hangs cannot prevent a revocation.
+RELOAD_SECONDS_MAX = 5.0
 # The number of recent certificates whose bytes are shared by all connections that present them.
 CERTIFICATES_SHARED = 256
 
@@ -45,20 +49,36 @@ class Revocations:
     def __init__(self, clock: Clock, logins: Mapping[Connection, Login]) -> None:
         self._clock = clock
         self._logins = logins
+        self._close_at: dict[Connection, float] = {}  # when the delay of each deleted user's connection ends
         self._certificates: dict[Connection, bytes] = {}  # in DER
         self._shared = lru_cache(CERTIFICATES_SHARED)(bytes)
         self._crls: dict[str, Sequence[str]] = {}  # the PEM lists of each listener's last reload
 
-    def users_deleted(self, users: Collection[str]) -> None:
-        """Schedule the close of the connections that these users have now."""
-        connections: dict[str, list[Connection]] = {user: [] for user in users}
+    def users_deleted(self, users: Users, deleted: Mapping[str, PasswordId]) -> None:
+        """Schedule the close of the connections that these users have now. `deleted` has their last passwords."""
+        when, found = self._clock.monotonic() + DELETED_USER_SECONDS, []
         for connection, login in self._logins.items():
-            if login.password_user in connections:
-                connections[login.password_user].append(connection)
-        when = self._clock.monotonic() + DELETED_USER_SECONDS
-        for user, found in connections.items():
-            if found:
-                self._clock.call_at(when, partial(_close, found, "the user was deleted", user=user))
+            # A user that is deleted again gets a new delay, but only for the password with which it had come back.
+            if login.password_user in deleted and (
+                connection not in self._close_at or login.password_id == deleted[login.password_user]
+            ):
+                self._close_at[connection] = when
+                found.append(connection)
+        if found:
+            close = partial(self._close_unless_back, users, found, when)
+            self._clock.call_at(when, partial(users.reload, close))
+            self._clock.call_at(when + RELOAD_SECONDS_MAX, close)
+
+    def _close_unless_back(self, users: Users, connections: list[Connection], when: float) -> None:
+        by_user: dict[str, list[Connection]] = {}
+        for connection in connections:
+            if self._close_at.get(connection) == when:
+                del self._close_at[connection]
+                login = self._logins[connection]
+                if login.password_id is None or login.password_id != users.password_id(login.password_user):
+                    by_user.setdefault(login.password_user, []).append(connection)
+        for user, found in by_user.items():
+            _close(found, "the user was deleted", user=user)
 
     def crls_changed(self, listener: str, crls: Sequence[str]) -> None:
         """Close a listener's connections whose certificate is in one of these PEM revocation lists."""
@@ -78,6 +98,7 @@ class Revocations:
     def forget(self, connection: Connection) -> None:
         """Forget a connection that has closed."""
         self._certificates.pop(connection, None)
+        self._close_at.pop(connection, None)
 
     def _close_if_revoked(self, connections: list[Connection], listener: str, certificate: bytes) -> bool:
         if not (crls := self._crls.get(listener)):

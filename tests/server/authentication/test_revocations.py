@@ -1,8 +1,9 @@
 """Deleting a user or revoking a certificate ends its connections, and no others."""
 
+import re
 import socket
 import ssl
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from unittest.mock import Mock
 
 import pytest
@@ -10,12 +11,17 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kbroker.cluster.commands import AlterScramUsers, ScramChange
 from kbroker.cluster.state import ClusterState
+from kbroker.config import sasl_users
 from kbroker.errors import ErrorCode
 from kbroker.security import watched_tls
-from kbroker.security.sasl.scram import SHA_256, SHA_512, ScramClient
+from kbroker.security.sasl import users as sasl_users_module
+from kbroker.security.sasl.scram import SHA_256, SHA_512, Mechanism, ScramClient
 from kbroker.server.authentication.revocations import Revocations
+from tests.support.broker_process import BrokerProcess
+from tests.support.clients import imported
 from tests.support.inside import Broker
 from tests.support.logins import SaslListener, authenticate, handshake, log_in, salted_password
+from tests.support.peers import free_ports
 from tests.support.reloads import API_VERSIONS, BOB, CLIENTS, ROOT, STRANGER, Files, crl
 from tests.support.trust import client_that_sends
 from tests.support.waiting import LIMIT_S, eventually
@@ -148,6 +154,230 @@ def test_a_user_that_is_created_again_keeps_only_its_new_connections(listener):
     listener.wait(10_001)
 
     assert (True, False) == (old.closed, connected_before.closed)
+
+
+def reloaded(listener, users_file, content):
+    users_file.write_text(content)
+    listener.wait(RELOAD_MS)
+
+
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-512"])
+def test_a_user_that_is_back_at_the_last_moment_keeps_its_connections_only_with_the_same_password(
+    listener, users_file, mechanism
+):
+    reloaded(listener, users_file, "di=secret\ned=secret\nflo=secret\ngus=secret\n")
+    clients = [logged_in(listener, user, mechanism) for user in ("di", "ed", "flo", "gus")]
+
+    reloaded(listener, users_file, "")
+    listener.wait(9_999)
+    users_file.write_text("gus=secret\ned=another\ndi=secret\n")
+    listener.wait(2)
+    assert [False, True, True, False] == [each.closed for each in clients]
+
+    listener.wait(60_000)
+    assert [False, True, True, False] == [each.closed for each in clients]
+
+
+@pytest.mark.parametrize("renews_as_ann", [False, True])
+def test_a_connection_with_an_earlier_password_is_closed_although_the_last_password_is_back(
+    users_file, renews_as_ann
+):
+    listener = SaslListener(
+        {"kbroker.sasl.users.file": str(users_file), "connections.max.reauth.ms": "90000"}
+    )
+    stolen = logged_in(listener, "di")
+    reloaded(listener, users_file, "di=another\n")
+    rightful = logged_in(listener, "di", secret="another")
+    if renews_as_ann:
+        handshake(stolen, "SCRAM-SHA-256")
+        authenticate(stolen, ScramClient(SHA_256, "ann", "nonce").first())
+
+    for content in "", "di=another\n":
+        reloaded(listener, users_file, content)
+    assert not stolen.closed
+    listener.wait(5_001)
+
+    assert (True, False) == (stolen.closed, rightful.closed)
+
+
+def test_a_second_absence_has_its_own_delay_only_for_the_password_that_came_back(listener, users_file):
+    reloaded(listener, users_file, "di=secret\ned=secret\n")
+    clients = [logged_in(listener, user) for user in ("di", "ed")]
+    reloaded(listener, users_file, "")
+    reloaded(listener, users_file, "di=secret\ned=another\n")
+
+    reloaded(listener, users_file, "")
+    listener.wait(9_999)
+    assert [False, True] == [each.closed for each in clients]
+
+    listener.wait(2)
+    assert clients[0].closed
+
+
+def test_a_connection_that_was_kept_is_closed_by_a_later_deletion(listener, users_file):
+    client = logged_in(listener, "di")
+    for content in "", "di=secret\n", "di=secret\n", "di=another\n", "":
+        reloaded(listener, users_file, content)
+
+    assert not client.closed
+    listener.wait(10_001)
+
+    assert client.closed
+
+
+def test_the_first_stored_user_changes_the_salts_but_not_the_passwords(users_file):
+    listener = SaslListener({"kbroker.sasl.users.file": str(users_file)})
+    client, before = logged_in(listener, "di"), listener.authenticator.configured_users["di"]
+
+    reloaded(listener, users_file, "")
+    store(listener, "cy")
+    users_file.write_text("di=secret\n")
+    listener.wait(10_001)
+
+    assert (False, True) == (client.closed, before != listener.authenticator.configured_users["di"])
+
+
+def test_a_read_that_began_before_the_delay_ended_is_followed_by_another(listener, users_file, monkeypatch):
+    client = logged_in(listener, "di")
+    reloaded(listener, users_file, "")
+
+    def read_and_restore(path, read=sasl_users._read):
+        content = read(path)
+        users_file.write_text("di=secret\n")
+        return content
+
+    monkeypatch.setattr(sasl_users, "_read", read_and_restore)
+    listener.wait(10_001)  # the poll's thread runs only after the delay has ended
+
+    assert not client.closed
+
+
+def test_extra_reads_leave_one_poll_that_logs_only_changes(listener, monkeypatch, caplog):
+    caplog.set_level("INFO")
+    logged_in(listener)
+    listener.wait(1_000)
+    store(listener, "cy", None)
+    for ms in 4_001, 5_001, 1_000:
+        listener.wait(ms)
+    logged_in(listener, "di")
+    store(listener, "cy")
+    logged_in(listener)
+    store(listener, "cy", None)
+    listener.wait(10_001)  # this read is requested while the poll's read is in progress
+    reads, read = [], sasl_users._read
+    monkeypatch.setattr(sasl_users, "_read", lambda path: reads.append(path) or read(path))
+    caplog.clear()
+
+    for _ in range(16):
+        listener.wait(1_000)
+
+    assert (3, "") == (len(reads), caplog.text)
+
+
+def test_deleting_a_stored_user_that_is_also_in_the_file_closes_no_connection_of_a_former_password(
+    listener, users_file
+):
+    store(listener, "di")
+    client = logged_in(listener, "di")
+    reloaded(listener, users_file, "di=another\n")
+
+    store(listener, "di", None)
+    listener.wait(10_001)
+
+    assert not client.closed
+
+
+def test_a_renewal_that_begins_after_the_deletion_does_not_keep_a_connection_open():
+    listener = SaslListener({"connections.max.reauth.ms": "60000"})
+    store(listener, "cy")
+    client = logged_in(listener)
+    store(listener, "cy", None)
+    listener.wait(9_000)
+
+    handshake(client, "SCRAM-SHA-256")
+    assert 0 == authenticate(client, ScramClient(SHA_256, "cy", "nonce").first()).error_code
+    listener.wait(1_001)
+
+    assert client.closed
+
+
+def test_a_read_that_hangs_delays_the_close_by_five_seconds(listener):
+    gone, client = logged_in(listener), logged_in(listener)
+    store(listener, "cy", None)
+    next(iter(listener.authenticator._logins)).close(None)
+    listener.turn.run()
+    closed = []
+
+    for ms in 14_999, 2:
+        listener.house.clock.advance(ms)
+        listener.turn.run()
+        closed.append(client.closed)
+
+    assert (True, [False, True]) == (gone.closed, closed)
+
+
+def test_only_new_passwords_and_forgotten_users_are_derived(listener, users_file, monkeypatch):
+    derived, derive = [], Mechanism.derive
+    reloaded(listener, users_file, "di=secret\ned=e\nflo=f\n")
+    monkeypatch.setattr(Mechanism, "derive", lambda *args: derived.append(args[1]) or derive(*args))
+    monkeypatch.setattr(sasl_users_module, "CONFIGURED_USERS_MAX", 2)
+
+    for content in "di=secret\ned=e\nflo=f\ngus=g\n", "flo=f\ngus=g\n", "gus=g\n", "di=secret\ned=e\nflo=f\n":
+        reloaded(listener, users_file, content)
+
+    assert ["g", "g", "secret", "secret"] == derived
+    for user, password in {"di": "secret", "ed": "e", "flo": "f"}.items():
+        logged_in(listener, user, secret=password)
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:(read|open)_text:DeprecationWarning")
+def test_a_stock_consumer_survives_a_briefly_empty_users_file_unless_its_password_changes(
+    tmp_path, users_file
+):
+    users_file.write_text("di=secret\ned=secret\n")
+    kafka, port = imported("kafka"), free_ports(1)[0]
+    broker = BrokerProcess(
+        tmp_path,
+        port=port,
+        listeners=f"SASL_PLAINTEXT://127.0.0.1:{port}",
+        sasl_enabled_mechanisms="PLAIN",
+        kbroker_sasl_users_file=str(users_file),
+    )
+    broker.options[:2] = []  # the listener has the port
+
+    def login_of(user):
+        return {
+            "bootstrap_servers": broker.bootstrap_servers,
+            "security_protocol": "SASL_PLAINTEXT",
+            "sasl_mechanism": "PLAIN",
+            "sasl_plain_username": user,
+            "sasl_plain_password": "secret",
+        }
+
+    with ExitStack() as stack:
+        stack.callback(broker.close)
+        broker.start()
+        producer = stack.enter_context(closing(kafka.KafkaProducer(**login_of("di"))))
+        consumer = kafka.KafkaConsumer("orders", auto_offset_reset="earliest", **login_of("di"))
+        stack.callback(consumer.close)
+        stack.enter_context(closing(kafka.KafkaProducer(**login_of("ed")))).send("other", b"x").get(LIMIT_S)
+
+        def passes(value):
+            producer.send("orders", value).get(LIMIT_S)
+            eventually(
+                lambda: [each.value for some in consumer.poll(100).values() for each in some], equals=[value]
+            )
+
+        passes(b"before")
+        users_file.write_text("")
+        eventually(lambda: "users=0" in broker.log_text())
+        passes(b"meanwhile")
+        users_file.write_text("di=secret\ned=another\n")
+        eventually(lambda: "connections closed" in broker.log_text())
+        passes(b"after")
+
+    assert ["ed"] == re.findall(r"connections closed .* user=(\w+)", broker.log_text())
 
 
 def test_a_login_that_is_completed_after_the_deletion_is_closed_too(listener):
