@@ -90,6 +90,7 @@ nav:
       - Keep data:
           - Disks: disks.md
           - Disk space: disk-space.md
+          - The trash: trash.md
           - Corruption and repair: damage.md
           - Backup: backup.md
           - File-level backups: file-backups.md
@@ -111,6 +112,7 @@ nav:
           - The cluster is lost: restore.md
           - A topic is deleted: deleted-topic.md
           - A group is stuck: stuck-group.md
+          - A batch has failed: failed-batch.md
           - An upgrade failed: failed-upgrade.md
   - Reference:
       - Overview: reference/README.md
@@ -145,6 +147,7 @@ nav:
           - How the cluster works: internals/design-cluster.md
           - How the backup works: internals/design-backup.md
           - How tiering works: internals/design-tiering.md
+          - How the trash works: internals/design-trash.md
           - Waiting and long work: internals/scheduling.md
           - Numbered rules: internals/rules.md
           - Decisions: decisions/README.md

@@ -13,9 +13,12 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from kbroker.testing import Broker, SchemaRegistry
 from tests.support.console import Running, Visitor, commit, console
+from tests.support.raw_client import RawClient, address_of
+from tests.support.raw_groups import join
 from tests.support.with_schemas import application, log, order
 
 RECORDS, TOPICS, GROUPS = 300_000, 5_000, 100
+SPARSE_GROUPS, WIDER_PARTITIONS = 2_000, 1_000
 ROUNDS = 5
 
 
@@ -81,6 +84,22 @@ def time_schemas(broker: Broker) -> None:
                 time_search(visitor, running, "text", "nowhere", topic, f" in {topic}")
 
 
+def time_sparse_groups(broker: Broker) -> None:
+    """Show many stopped groups, each with three offsets in a wide topic, in a new console."""
+    broker.create_topic("wider", WIDER_PARTITIONS)
+    for partition in range(WIDER_PARTITIONS):
+        broker.produce("wider", "x", partition=partition)
+    with RawClient(address_of(broker.bootstrap_servers)) as raw:
+        for number in range(SPARSE_GROUPS):
+            member = join(raw, f"job-{number}")
+            assert 0 == member.commit_all({("wider", (number + at) % WIDER_PARTITIONS): 1 for at in range(3)})
+            assert 0 == member.leave()
+    with console(broker.bootstrap_servers, limits={}) as running:
+        label = f"{SPARSE_GROUPS:,} groups on {WIDER_PARTITIONS:,} partitions, by lag"
+        time_page(Visitor.with_link(running.link), label, "/groups?sort=lag")
+        print(f"with these groups: {memory(running)}")
+
+
 def add_topics(broker: Broker) -> None:
     admin = AdminClient({"bootstrap.servers": broker.bootstrap_servers})
     for created in admin.create_topics(
@@ -117,6 +136,8 @@ def main() -> None:
             time_page(visitor, f"list of {TOPICS:,} topics", "/topics?page=20")
             time_page(visitor, f"overview of {TOPICS:,} topics", "/")
             print(f"at the end: {memory(running)}")
+    with Broker() as broker:
+        time_sparse_groups(broker)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """kbroker: a log broker that existing Kafka clients use unchanged."""
 
-__version__ = "0.25.0"
+__version__ = "0.26.0"
 
 
 def is_compiled() -> bool:

@@ -66,6 +66,11 @@ class Endpoint:
         return self.protocol.startswith("SASL")
 
 
+def is_repartition_topic(name: str) -> bool:
+    """Return whether Kafka Streams uses this name for a topic from which it deletes records as soon as it has read them."""
+    return name.endswith(("-repartition", "-subscription-registration-topic", "-subscription-response-topic"))
+
+
 def host_port(host: str, port: int) -> str:
     """Format an address as HOST:PORT, with an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -29,6 +29,7 @@ SIMULATIONS = {
     "--tiering": 4,
     "--backup": 4,
     "--mistakes": 4,
+    "--trash": 4,
     "--histories": 6,
     "--overload": 2,
     "--retention": 2,

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import urllib.request
+from pathlib import Path
 
 from bench.stalls import stage as s
 from bench.stalls.groups import WITHOUT_MEMBER_ID, consumer_heartbeat, join, join_share_group
 from bench.stalls.partitions import fetch_of
 from bench.stalls.stage import Stage, commit, production, scenes, until
 from bench.stalls.transactions import CLIENTS_ADD, addition, ongoing, start_producers
-from kbroker.protocol.messages import groups, topics, transactions
+from kbroker.protocol.messages import groups, topics, transactions, trash, trash_offsets
 from kbroker.protocol.record import Record
 from kbroker.protocol.records import build_batch
 
@@ -200,7 +201,27 @@ def topic_changes(stage: Stage) -> None:
         request = topics.DeleteTopicsRequest(topics=deleted, timeout_ms=s.TIMEOUT_MS)
         with stage.measuring(f"DeleteTopics: {what}", api_key=request.API_KEY):
             stage.ask(request)
-            until("the folders are gone", lambda: not any(stage.broker.data.glob("*-delete")))
+            until("the folders are gone", lambda: not any(map(is_renamed, stage.broker.data.iterdir())))
+    trashed(stage)
+
+
+def is_renamed(folder: Path) -> bool:
+    return folder.name.endswith(("-delete", "-trash"))
+
+
+def trashed(stage: Stage) -> None:
+    """List, read and purge the topics that the scene has deleted."""
+    stage.measure("# topics", listing := trash.DescribeTrashRequest())
+    entries = stage.ask(listing).entries
+    stage.measure("one partition", trash.ReadTrashRequest(topic_id=entries[-1].topic_id))
+    deleted = [trash_offsets.DeletedTopic(topic_id=each.topic_id) for each in entries]
+    stage.measure("# topics", trash_offsets.DescribeSavedOffsetsRequest(topics=deleted, all_groups=True))
+    purged = [trash_offsets.PurgedGroup(group_id=each.topic) for each in entries]
+    stage.measure("# groups", trash_offsets.PurgeDeletedGroupsRequest(groups=purged))
+    request = trash.PurgeTrashRequest(topics=[trash.PurgedTopic(topic_id=each.topic_id) for each in entries])
+    with stage.measuring("PurgeTrash: # topics", api_key=request.API_KEY):
+        stage.ask(request)
+        until("the trash is empty", lambda: not any(stage.broker.data.glob("trash/*.replica")))
 
 
 SCENES = scenes(

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from math import ceil, inf
 
 from kbroker.admin.http import Parts
+from kbroker.config.groups import SUBSCRIBING
 from kbroker.cooperative import Work
-from kbroker.groups.committed_offsets import SUBSCRIBING
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import SeriesTable, label_value, render, render_labelled
 from kbroker.server.services import Services

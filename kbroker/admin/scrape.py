@@ -23,6 +23,7 @@ from kbroker.observe.exposition import render, render_histograms, render_labelle
 from kbroker.observe.health import Health
 from kbroker.observe.meters import Durations
 from kbroker.protocol.messages import APIS
+from kbroker.retention.early_records import lost_by_config
 from kbroker.seams import Disk
 from kbroker.server.request_meters import RequestMeters
 from kbroker.storage.health import DirectoryHealth
@@ -147,12 +148,18 @@ def _storage(sources: Sources) -> Parts:
     yield render(m.TOMBSTONES_HELD, 0 if replicator is None else replicator.tombstones.held)
     yield render(m.SCRUBBED, sources.scrubber.bytes) + render(m.SCRUB_PASSES, sources.scrubber.passes)
     yield render(m.DELETED_FOR_SPACE, sources.services.disk_retention.deleted_records)
+    lost = yield from lost_by_config(sources.services.partitions, sources.services.cluster.state)
+    yield render(m.TRASH_CONFIG_TOPICS, len(lost))
     try:
         free_inodes, inodes = directory.disk.inodes(directory.path)
-        free, size = directory.disk.free_bytes(directory.path), directory.disk.total_bytes(directory.path)
+        free, size = directory.usable_bytes(), directory.disk.total_bytes(directory.path)
     except OSError:  # the data directory is gone, and the broker is about to exit
         return
-    yield render(m.DISK_FREE, free) + render(m.DISK_SIZE, size)
+    yield (
+        render(m.DISK_FREE, free)
+        + render(m.DISK_SIZE, size)
+        + render(m.TRASH_BYTES, directory.trash.size_bytes)
+    )
     yield render(m.INODES_FREE, free_inodes) + render(m.INODES, inodes)
 
 

@@ -132,7 +132,7 @@ class Summary(Struct, frozen=True, array_like=True):
     flaw: str  # why the restore point is partial, or empty if it is whole
     topics: int
     partitions: int
-    # The number of partitions that were not backed up all the way to their high watermark.
+    # The number of partitions that were not backed up all the way to their high watermark, except lost partitions.
     lacking: int
     data_bytes: int
     brokers: int

@@ -44,7 +44,11 @@ STAGES = {TRANSACTIONS_TOPIC: Stage.TRANSACTIONS, GROUPS_TOPIC: Stage.GROUPS, SH
 
 @dataclass(slots=True)
 class OffsetSnapshot:
-    """The offsets of all partitions in the cluster. For a partition without offsets, `missing` gives the reason."""
+    """The offsets of all partitions in the cluster. For a partition without offsets, `missing` gives the reason.
+
+    A partition that is offline because its only replica is lost is in `lost` instead. No backup can get more of its
+    records, so it keeps its previous entry and does not make the restore point partial.
+    """
 
     id: bytes
     time_ms: int
@@ -54,6 +58,7 @@ class OffsetSnapshot:
     # Each partition's leader and offsets.
     ranges: dict[Key, tuple[BrokerId, OffsetRange]] = field(default_factory=dict)
     missing: dict[Key, str] = field(default_factory=dict)
+    lost: set[Key] = field(default_factory=set)
     flaw: str = ""  # why the offsets may be inconsistent, or empty
     state: bytes = b""  # the encoded cluster state, as of the end of the collection
     archives: dict[Key, Archive] = field(default_factory=dict)  # the archives of tiered partitions in `state`
@@ -141,17 +146,19 @@ class OffsetCollector:
         state, ranges = self._state, snapshot.ranges
         snapshot.ranges, snapshot.state, snapshot.archives = {}, self._state_bytes(), dict(state.archives)
         views = [
-            (topic, [(each.leader, each.leader_epoch) for each in topic.partitions])
+            (topic, [(each.leader, each.leader_epoch, each.is_lost) for each in topic.partitions])
             for topic in state.topics.values()
             if state_of(state.topic_config(topic.name)).is_backed_up
         ]
         left_out = {topic.id for topic, _ in views if state.is_left_out(topic.name)}
         for topic, leaders in views:
-            for index, (leader, epoch) in enumerate(leaders):
+            for index, (leader, epoch, is_lost) in enumerate(leaders):
                 key = topic.id, index
                 snapshot.names[key], found = topic.name, ranges.get(key)
                 if found and (found[1].leader_epoch, found[1].is_left_out) == (epoch, topic.id in left_out):
                     snapshot.ranges[key] = found
+                elif is_lost:
+                    snapshot.lost.add(key)
                 elif leader == NO_BROKER:
                     snapshot.missing[key] = "it has no leader"
                 else:

@@ -19,6 +19,7 @@ from kbroker.protocol.records import HEADER, HEADER_BYTES, RecordBatch
 from kbroker.seams import Threads
 from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.segments import scan
+from kbroker.storage.segments.offset_rules import check_place
 from kbroker.storage.segments.region import Region
 
 # The maximum number of times that one offset lookup asks a worker thread to load batch headers into the page cache.
@@ -246,7 +247,7 @@ def _with_region(
         noted = epochs.epoch_at(last)
         if base != offset or last >= end or epoch != noted:
             known = None if -1 in (epoch, noted) else noted
-            scan.check_place(at, base, last, epoch, expected=offset, end=end, gaps=gaps, epoch_noted=known)
+            check_place(at, base, last, epoch, expected=offset, end=end, gaps=gaps, epoch_noted=known)
         if gaps and is_dense:
             is_dense = HEADER.unpack_from(data, at - first)[-1] == last + 1 - offset
         if timestamp > newest:

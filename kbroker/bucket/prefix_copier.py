@@ -235,7 +235,10 @@ class _Pass:
     def run(self) -> Steps[None]:
         """Copy all needed objects that a former prefix has. Raises BucketError if an object store fails."""
         try:
-            kept = yield in_thread(self._threads, _archives_of_points, self._bucket, self._state.backup)
+            of_losses = self._state.parts.lost_partitions.kept_points(self._bucket.url)
+            kept = yield in_thread(
+                self._threads, _archives_of_points, self._bucket, self._state.backup, of_losses
+            )
             self._stored = yield in_thread(self._threads, retried, partial(_listed, self._bucket))
             yield from self._visit_all(kept, self._copy_manifest_or_count)
             self.has_counted = True
@@ -359,8 +362,8 @@ class _Pass:
             yield from self._lost_objects.hold(self.lost)
 
 
-def _archives_of_points(bucket: Bucket, progress: BackupProgress) -> list[Archive]:
-    """Return the archives of the retained restore points.
+def _archives_of_points(bucket: Bucket, progress: BackupProgress, of_losses: set[int]) -> list[Archive]:
+    """Return the archives of the retained restore points, which include those in `of_losses`.
 
     Apart from the newest point, a point is skipped if it directly follows a point that is already covered. A point uses
     only its predecessor's objects and new uploads (rule B7b), so it needs nothing more from a former prefix.
@@ -370,7 +373,7 @@ def _archives_of_points(bucket: Bucket, progress: BackupProgress) -> list[Archiv
     if max(numbers, default=0) < progress.newest:
         raise BucketUnavailable(f"{bucket.url} is missing the last restore point, so nothing is copied there")
     for number in numbers:
-        if progress.may_have(bucket.url, number):
+        if progress.may_have(bucket.url, number) or number in of_losses:
             # Skip an unreadable restore point, and read the next one instead.
             with suppress(ObjectDamaged, ObjectMissing):
                 if number != covered + 1 or number == progress.newest:

@@ -194,7 +194,7 @@ class BackupRunner:
         found: list[PartitionEntry],
         seals: tuple[Seal, ...],
     ) -> Point:
-        lacking = [entry for entry in found if entry.lack]
+        lacking = [entry for entry in found if entry.lack and entry.key not in snapshot.lost]
         flaw = snapshot.flaw
         if lacking:
             first = lacking[0]
@@ -240,10 +240,10 @@ def _assign_uploads(
     snapshot: OffsetSnapshot, before: dict[Key, PartitionEntry], *, repacks: bool
 ) -> tuple[dict[Key, PartitionEntry], dict[BrokerId, list[PartitionEntry]]]:
     """Return the entries that need no upload or cannot get one, and the entries to upload, grouped by leader."""
-    after = {
-        key: replace(before.get(key) or PartitionEntry(*key), lack=why)
-        for key, why in snapshot.missing.items()
-    }
+    # A lost partition's entry is marked as incomplete too, so that a restore aborts its open transactions, and reports
+    # that later records may be missing.
+    lacks = dict.fromkeys(snapshot.lost, "its only replica is lost") | snapshot.missing
+    after = {key: replace(before.get(key) or PartitionEntry(*key), lack=why) for key, why in lacks.items()}
     work: dict[BrokerId, list[PartitionEntry]] = defaultdict(list)
     for key, (broker, offsets) in snapshot.ranges.items():
         entry = before.get(key)

@@ -4,7 +4,8 @@ A sweep deletes old restore points, and the objects that no retained point needs
 (see `audit`). The *floor* is the newest point that is older than `kbroker.bucket.keep.ms`. Later points use only the
 floor's objects and objects with higher numbers (rule B7b). So two points determine which older objects are needed: the
 floor, and the newest whole point at or below it. If the cluster has left the prefix and returned, the point numbers
-have a gap, and the first point after the gap counts too.
+have a gap, and the first point after the gap counts too. The last point before the loss of a partition's only replica is
+kept with its objects for as long as that partition is offline.
 
 Objects whose names kbroker did not generate are never deleted. If the store protects some objects from deletion, the
 sweep deletes the others, and the protected points stay usable (rule B8e).
@@ -205,8 +206,10 @@ class Sweep:
         if self._cluster.state.backup.floor != floor or floor > self._newest.summary.number:
             return
         # Delete restore points before their objects, so that every point in the bucket is usable.
+        of_losses = self._cluster.state.parts.lost_partitions.kept_points(self._bucket.url)
         old = [each for each in self._numbers if each < floor and each not in kept]
-        staying = yield from self._delete_points(old)
+        staying = of_losses.intersection(old)
+        staying |= yield from self._delete_points([each for each in old if each not in of_losses])
         yield from self._add_objects_of(staying)
         if floor:
             yield from self._add_objects_of({each for each in self._numbers if each > floor}, covered=floor)

@@ -82,6 +82,11 @@ def groups_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
     return _names(params, incomplete, partial(_ask_cluster, ask=_groups))
 
 
+def trashed_topics_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
+    """Return the names in the trash that start with `incomplete`, or an empty list without a quick response."""
+    return _names(params, incomplete, partial(_ask_cluster, ask=_trashed_topics))
+
+
 def subjects_of(params: Mapping[str, Any], incomplete: str) -> list[str]:
     """Return the subjects that start with `incomplete`, or an empty list if the registry does not respond quickly."""
     from kbroker.cli.connecting.registry_option import required_registry
@@ -122,6 +127,12 @@ async def _ask_cluster(settings: ClientSettings, ask: Any) -> list[str]:
 async def _topics(cluster: Cluster) -> list[str]:
     response = await cluster.metadata(None)
     return [topic.name or "" for topic in response.topics if not topic.is_internal]
+
+
+async def _trashed_topics(cluster: Cluster) -> list[str]:
+    from kbroker.client.trash.entries import restorable
+
+    return list({each.name for each in await restorable(cluster)})
 
 
 async def _groups(cluster: Cluster) -> list[str]:

@@ -80,7 +80,8 @@ async def doctor(
     """
     import secrets
 
-    from kbroker.cli.diagnosis.walk import TOPIC_PREFIX, Trip, examine
+    from kbroker.cli.diagnosis.walk import Trip, examine
+    from kbroker.cluster.names import DOCTOR_TOPIC_PREFIX
 
     if bucket_pages and bucket is None:
         raise click.UsageError("--bucket-pages needs --bucket URL")
@@ -103,7 +104,9 @@ async def doctor(
         if schema_registry is not None:
             registry = required_registry(session.settings, schema_registry)
             walks.append(
-                services.check_registry(registry, f"{TOPIC_PREFIX}{trip.token}-value", session.commands)
+                services.check_registry(
+                    registry, f"{DOCTOR_TOPIC_PREFIX}{trip.token}-value", session.commands
+                )
             )
         if console is not None:
             walks.append(services.check_console(services.console_at(console), session.settings, routes))

@@ -1,13 +1,14 @@
 """A Kafka client on asyncio streams, and the logic that the command line, the console and the other tools share.
 
-The client works with Kafka 2.4 or later, and uses the API versions that both sides support. It does not depend on
-command-line options or output formats. A ClientError has a message and possibly a `Cause`, for which the caller adds
-its own advice.
+The client works with Kafka 2.4 or later, and uses the API versions that both sides support. It does not parse
+command-line options or print results, but some of its messages suggest a `kbroker` command or option. A ClientError has
+a message and possibly a `Cause`, for which the caller adds its own advice.
 
 The modules in this folder connect to a cluster:
 
-- `cluster` routes each request to its broker, caches the leaders, and retries. `identity` checks that each connection
-  leads to the cluster that the user named.
+- `cluster` keeps the connections, and caches the leaders and coordinators. `identity` checks that each connection leads
+  to the cluster that the user named.
+- `routing` is the table of each request's destination and retries, and `sending` applies it for `Cluster.send`.
 - `connection` is the connection to one broker, and negotiates API versions. `memo` caches repeated requests.
 - `settings` holds the addresses, TLS options and credentials. `options` lists the options of Kafka's own clients, and
   `hosts` classifies host names and addresses.

@@ -24,7 +24,16 @@ class Effect(IntEnum):
     ADMIN = 2
 
 
-_READING = ("ApiVersions", "Describe", "Fetch", "FindCoordinator", "List", "OffsetFetch", "OffsetForLeader")
+_READING = (
+    "ApiVersions",
+    "Describe",
+    "Fetch",
+    "FindCoordinator",
+    "List",
+    "OffsetFetch",
+    "OffsetForLeader",
+    "ReadTrash",
+)
 _TRAFFIC = ("Produce", "JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup")
 
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from kbroker import __version__
 from kbroker.client import tls_alerts
 from kbroker.client.errors import (
+    ApiMissing,
     Cause,
     Disconnected,
     LoginRefused,
@@ -116,9 +117,9 @@ class Connection:
 
     def version(self, request: type[Message], *, newest: int = 99, oldest: int = 0) -> int:
         """Return the newest version from `oldest` to `newest` that both sides support. Raises TooOld if there is none."""
-        ours, theirs = request.VALID, self.versions.get(request.API_KEY)
-        if theirs is None:
-            raise TooOld(f"the broker at {self.address} does not support {APIS[request.API_KEY][1]}")
+        if not self.offers(request):
+            raise ApiMissing(f"the broker at {self.address} does not support {APIS[request.API_KEY][1]}")
+        ours, theirs = request.VALID, self.versions[request.API_KEY]
         version = min(ours[1], theirs[1], newest)
         if version < max(ours[0], theirs[0], oldest):
             raise TooOld(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import Any
 
@@ -96,6 +96,10 @@ class TooOld(ClientError):
     """The broker does not support a required API or version."""
 
 
+class ApiMissing(TooOld):
+    """The broker does not support any version of an API."""
+
+
 class ReadOnly(ClientError):
     """A request would change something, but the client's settings are read-only. The request was not sent."""
 
@@ -139,6 +143,19 @@ class TopicError(KafkaError):
     def __init__(self, code: ErrorCode, message: str, topic: str) -> None:
         super().__init__(code, message)
         self.topic = topic
+
+
+class OutcomeUnknown(KafkaError):
+    """A change failed with `error`, but this attempt or an earlier one may have taken effect."""
+
+    def __init__(self, error: KafkaError) -> None:
+        words = (error.message or SENTENCES.get(error.code, "the request failed")).rstrip(".")
+        super().__init__(
+            error.code,
+            f"{words}. The cluster did not confirm the change, but may have made it. Check the result before "
+            "you try again",
+        )
+        self.error = error
 
 
 class Denied(KafkaError):
@@ -207,6 +224,23 @@ def raise_error(result: Any) -> None:
     error = error_of(result)
     if error is not None:
         raise error
+
+
+def raise_first(errors: Iterable[KafkaError | None]) -> None:
+    """Raise the first error among the results of a change to several items."""
+    for error in filter(None, errors):
+        raise error
+
+
+def with_subject(subject: str, error: KafkaError) -> KafkaError:
+    """Return an error whose message begins with `subject`, such as "orders-0". An OutcomeUnknown stays one."""
+    if isinstance(error, OutcomeUnknown):
+        return OutcomeUnknown(with_subject(subject, error.error))
+    return (
+        KafkaError(error.code, f"{subject}: {error.message}")
+        if error.message
+        else error_about(subject, error.code)
+    )
 
 
 def naming_denial(error: KafkaError, name: str, operation: str = "") -> KafkaError:

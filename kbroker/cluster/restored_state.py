@@ -43,7 +43,9 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
     """Return the cluster state to store in a restore point.
 
     The backup progress and secret configs are removed, and the topic defaults are added. Per-broker configs can contain
-    private keys and are never restored, so only the fact that they existed is kept.
+    private keys and are never restored, so only the fact that they existed is kept. Offline losses are removed
+    too, because the restore point has the last backup of those partitions. The trash's list is removed, because a
+    restored cluster has none of its files.
 
     A topic whose own restore is unfinished is omitted, unless it is tiered. Such a tiered topic stays marked as
     unfinished, so that a restore from this restore point skips it.
@@ -54,7 +56,8 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
         (kind, name, _public(name, values, settings) if kind == ResourceType.BROKER else values)
         for kind, name, values in saved.configs
     ]
-    saved = replace(saved, backup=BackupProgress(), point_ends=[], recovered_point=None)
+    saved = replace(saved, backup=BackupProgress(), point_ends=[], recovered_point=None, offline_losses=[])
+    saved = replace(saved, trashed=[], purged_records=[])
     return replace(saved, configs=configs, topic_defaults=topic_defaults(settings))
 
 
@@ -96,8 +99,12 @@ def configs_of(saved: Snapshot, kind: ResourceType, name: str) -> dict[str, str]
 
 
 def configs_for_copy(saved: Snapshot, topic: str, replicas: int) -> dict[str, str]:
+    """Return the `copied_configs` of a topic in a restore point."""
+    return copied_configs(configs_of(saved, ResourceType.TOPIC, topic), replicas)
+
+
+def copied_configs(own: Mapping[str, str], replicas: int) -> dict[str, str]:
     """Return a topic's configs for a plain copy with `replicas` replicas, without throttles or restore and mirror state."""
-    own = configs_of(saved, ResourceType.TOPIC, topic)
     kept = {name: value for name, value in own.items() if name not in (*_THROTTLED, *MARKS)}
     return kept | ({_MIN_INSYNC: str(replicas)} if int(kept.get(_MIN_INSYNC) or 1) > replicas else {})
 
@@ -136,19 +143,22 @@ def with_topic_configs(saved: Snapshot, values: dict[str, str]) -> Snapshot:
 def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
     """Return the state with its replicas on `brokers`, without leaders, and with skipped epochs and producer ids.
 
-    The replicas stay where they were if the brokers have the same ids and racks as before.
+    The replicas stay where they were if the brokers have the same ids and racks as before. A topic that gets fewer
+    replicas is marked to follow the cluster.
     """
     saved = _without_topics(saved, half_restored(saved))
     is_alike = {each.id: each.rack for each in saved.brokers} == {
         id: each.rack for id, each in brokers.items()
     }
     targets = {(topic_id, index): target for topic_id, index, (_, target) in saved.reassignments}
-    topics, fewer, placed = [], [], 0
+    topics, fewer, placed, factor_marks = [], [], 0, dict(saved.factor_marks)
     for name, topic_id, rows in saved.topics:
         replicas = [targets.get((topic_id, index), row[3]) for index, row in enumerate(rows)]
         factor = max(map(len, replicas))
         if factor > len(brokers):
             fewer.append(name)
+            if name not in INTERNAL_TOPICS:
+                factor_marks[topic_id] = True
         if not (is_alike and all(id in brokers for each in replicas for id in each)):
             factor = min(factor, len(brokers))
             replicas = place(brokers.values(), partitions=len(rows), replication_factor=factor, start=placed)
@@ -168,6 +178,7 @@ def fit(saved: Snapshot, brokers: Mapping[int, Broker]) -> Fitted:
     state = replace(
         saved,
         topics=topics,
+        factor_marks=factor_marks,
         configs=configs,
         next_producer_id=saved.next_producer_id + PRODUCER_IDS_SKIPPED,
         brokers=[],

@@ -41,6 +41,8 @@ RETRY_BACKOFF_MS_MAX = 3_600_000
 # When partitions are added, one partition of `__consumer_offsets` stores this many new offsets for groups without members.
 # Thousands of those groups may be abandoned, and each offset uses about 100 bytes of memory.
 STOPPED_OFFSETS_MAX = 5000
+# The protocol types whose members tell the broker which topics they read.
+SUBSCRIBING = ("consumer", "streams")
 
 
 def check_offset_reset(value: str) -> str | None:

@@ -38,6 +38,7 @@ from kbroker.console.pages import (
     schemas,
     security,
     topics,
+    trash,
 )
 from kbroker.console.static_files import static_routes
 from kbroker.console.submissions import Check
@@ -123,6 +124,7 @@ PAGES = [
     Row("/schemas/{name}", schemas.show, Use.READ, Purpose("schema get")),
     Row("/schemas/{name}/difference", schemas.compare, Use.READ, Purpose("schema get")),
     Row("/schema-ids/{name}", schemas.show_id, Use.READ, Purpose("schema get")),
+    Row("/trash", trash.list_all, Use.READ, Purpose("trash list")),
     Row("/clients", clients.list_all, Use.READ, Purpose("client list")),
     Row("/users", security.users, Use.READ, Purpose("user list")),
     Row("/acls", security.acls, Use.READ, Purpose("acl list")),

@@ -53,7 +53,10 @@ def _hold_back(page: Page, first: Change) -> Response:
     if isinstance(outcome, Done):
         page.console.submissions.update(page.browser, replace(first, repeat=repeat))
         notice = Notice(
-            outcome.sentence, outcome.command, Earlier(first.id, first.time_ms, first.is_unfinished)
+            outcome.sentence,
+            outcome.command,
+            Earlier(first.id, first.time_ms, first.is_unfinished),
+            outcome.undo,
         )
         return page.redirect(outcome.target, notice=page.visitor.keep_notice(notice))
     body = outcome.body

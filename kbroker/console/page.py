@@ -24,6 +24,7 @@ from kbroker.client.errors import (
     Disconnected,
     LoginRefused,
     OtherCluster,
+    OutcomeUnknown,
     ReadOnly,
     RegistryDown,
     RegistryRefusal,
@@ -44,6 +45,7 @@ from kbroker.protocol.messages.metadata import MetadataResponseTopic
 
 if TYPE_CHECKING:
     from kbroker.client.schemas.catalog import Catalog
+    from kbroker.client.trash.undo import Forecast, Undo
 
 # The maximum size of a URL-encoded form body. Larger records must be produced with the command line.
 FORM_BYTES_MAX = 4 << 20
@@ -319,8 +321,16 @@ class Page:
         command: str,
         back: str,
         warnings: Sequence[str] = (),
+        forecast: Forecast | None = None,
     ) -> Response:
-        """Render the confirmation page for a destructive change. It posts to the same URL with the field `confirmed`."""
+        """Render the confirmation page for a destructive change. It posts to the same URL with the field `confirmed`.
+
+        Pass `forecast` for a deletion, so that the page says whether it can be undone.
+        """
+        if forecast is not None:
+            warnings = [*warnings, *forecast.warnings]
+            if forecast.keep_time and not forecast.warnings:
+                consequence += f" The trash usually keeps what is deleted for {forecast.keep_time}."
         return self.render(
             "confirm.html",
             question=question,
@@ -331,15 +341,29 @@ class Page:
             back=back,
         )
 
-    def done(self, target: str, sentence: str, command: str, in_effect: Check | None = None) -> Response:
+    def done(
+        self,
+        target: str,
+        sentence: str,
+        command: str,
+        in_effect: Check | None = None,
+        *,
+        undo: Undo | None = None,
+    ) -> Response:
         """Redirect to `target` after a successful change, and show `sentence` and the equivalent CLI command there.
 
-        Pass `in_effect` if something else can undo the change, so that the user can then make it again.
+        Pass `in_effect` if something else can undo the change, so that the user can then make it again. Pass `undo` after
+        a deletion.
         """
         self.console.clusters.memory.note_change()
         self.in_effect = in_effect
-        self.result = Done(target, sentence, command)
-        return self.redirect(target, notice=self.visitor.keep_notice(Notice(sentence, command)))
+        restore = "\n".join(undo.commands) if undo else ""
+        if undo and undo.warning:
+            sentence += (
+                " The brokers have not confirmed that the trash has a complete copy. Check the Trash page."
+            )
+        self.result = Done(target, sentence, command, restore)
+        return self.redirect(target, notice=self.visitor.keep_notice(Notice(sentence, command, undo=restore)))
 
     def redirect(self, target: str, **cookies: str) -> Response:
         """Redirect to `target` and set the given cookies. An empty value deletes a cookie."""
@@ -494,7 +518,7 @@ def status_of(error: BaseException) -> int:
 
 def _is_rejection(error: BaseException) -> bool:
     """Return whether an error shows that a change was not made, not even in part."""
-    if isinstance(error, PartlyApplied | Unreachable | Disconnected | TimeoutError):
+    if isinstance(error, PartlyApplied | OutcomeUnknown | Unreachable | Disconnected | TimeoutError):
         return False
     if not isinstance(error, KafkaError) or error.code in _RETRIABLE_REJECTIONS:
         return True

@@ -48,6 +48,7 @@ class Done:
     target: str
     sentence: str
     command: str
+    undo: str = ""
 
 
 @dataclass(frozen=True, slots=True)

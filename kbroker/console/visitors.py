@@ -34,6 +34,7 @@ class Notice(NamedTuple):
     sentence: str
     command: str
     first: Earlier | None = None
+    undo: str = ""  # the command that restores what the change has deleted
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)

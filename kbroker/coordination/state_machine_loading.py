@@ -33,8 +33,9 @@ from kbroker.protocol.records import RecordBatch, decode_records, split_batches
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
 from kbroker.storage.checks.spot_checks import check_edges
+from kbroker.storage.segments.offset_rules import check_place
 from kbroker.storage.segments.region import Region
-from kbroker.storage.segments.scan import Damaged, check_place
+from kbroker.storage.segments.scan import Damaged
 
 logger = logs.get_logger("replication")
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from enum import Enum
+from functools import partial
 
 from kbroker.config import TopicConfig
 from kbroker.cooperative import Job, JobSemaphore, Work, is_large, run_now
@@ -56,6 +57,14 @@ class LogState(Enum):
     ENDED = 3
 
 
+class _Hold:
+    """The changes that were added after one call of `StateMachineLog.hold`, and before the next."""
+
+    def __init__(self) -> None:
+        self.changes: list[PendingChange] = []
+        self.is_released = False
+
+
 class StateMachineLog:
     """The log of one partition's state machine.
 
@@ -94,6 +103,7 @@ class StateMachineLog:
         # The job that writes `_writing`, if there are too many records for one step.
         self._job: Job[None] | None = None
         self._write_requested = False
+        self._holds: deque[_Hold] = deque()
         self._sent: deque[SentChanges] = deque()
         self._timer: Timer | None = None
 
@@ -116,6 +126,11 @@ class StateMachineLog:
     def is_serving(self) -> bool:
         """Whether the state is loaded and changes are accepted."""
         return self.state is LogState.SERVING
+
+    @property
+    def is_held(self) -> bool:
+        """Whether new changes are delayed. See `hold`."""
+        return len(self._holds) > 0
 
     # -- Loading and closing
 
@@ -154,6 +169,8 @@ class StateMachineLog:
             self._timer = None
         waiting = self._writing + self._waiting
         self._writing, self._waiting = [], []
+        while self._holds:
+            waiting += self._holds.popleft().changes
         if self._job is not None:
             self._job.cancel()
             self._job = None
@@ -239,9 +256,24 @@ class StateMachineLog:
         """Write a transaction marker after all earlier changes. The callbacks work as in `append`."""
         self._add(PendingChange((), done, committed, False, marker))
 
+    def hold(self) -> Callable[[], None]:
+        """Delay all later changes, without reordering them, until the returned function is called."""
+        hold = _Hold()
+        self._holds.append(hold)
+        return partial(self._release, hold)
+
+    def _release(self, hold: _Hold) -> None:
+        hold.is_released = True
+        while self._holds and self._holds[0].is_released:
+            self._waiting += self._holds.popleft().changes
+        if self._waiting and self._job is None:
+            self._request_write()
+
     def _add(self, change: PendingChange) -> None:
         if self.state is not LogState.SERVING:
             return change.report(ErrorCode.NOT_COORDINATOR)
+        if self._holds:
+            return self._holds[-1].changes.append(change)
         self._waiting.append(change)
         if self._job is None:
             self._request_write()

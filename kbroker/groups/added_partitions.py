@@ -10,7 +10,7 @@ partitions that nobody reads. A group that never commits would return to offset 
 
 Invariants
 ----------
-- No committed or pending offset is replaced.
+- No committed or pending offset from which a consumer could resume is replaced.
 - A new offset has the commit time of the group's newest offset in the topic, so it does not outlive the others.
 - Until the offsets are committed, `first_offset` provides them, because a member may ask for them first.
 - A failed write is retried until the addition's deadline. Then `auto.offset.reset` applies, and a warning is logged.
@@ -21,9 +21,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple, Protocol
 
-from kbroker.config.groups import stopped_groups_max
+from kbroker.config.groups import SUBSCRIBING, stopped_groups_max
 from kbroker.cooperative import Awaited, JobGroup, Steps, Work, sleep, slices
-from kbroker.groups.committed_offsets import SUBSCRIBING, is_of_other_topic
+from kbroker.groups.committed_offsets import is_of_other_topic, resume_offset
 from kbroker.groups.context import Addition, GroupContext
 from kbroker.groups.events import CommitResult, Offset
 from kbroker.groups.group import Group
@@ -107,14 +107,17 @@ class AddedPartitions:
             for some in slices(partitions):
                 if self._is_current(addition, hosted):
                     writes.append(Awaited())
-                    hosted.offsets.commit_where_missing(topic, some, first, writes[-1])
+                    offsets = [(topic, at, first) for at in some]
+                    hosted.offsets.commit_where_missing(offsets, writes[-1], despite_transactions=False)
                 yield len(some)
         for write in writes:
             yield from write
         left = []
         for reader in readers:
             committed = reader.hosted.offsets.committed
-            has_gaps = any(committed.get(topic, at) is None for at in partitions)
+            has_gaps = any(
+                resume_offset(committed.get(topic, at), addition.topic_id) < 0 for at in partitions
+            )
             if has_gaps and self._is_current(addition, reader.hosted):
                 left.append(reader)
             yield len(partitions)

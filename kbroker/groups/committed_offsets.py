@@ -12,6 +12,7 @@ from operator import attrgetter
 from struct import Struct
 from typing import Final, Protocol
 
+from kbroker.config.groups import SUBSCRIBING
 from kbroker.groups.events import Offset
 from kbroker.groups.kinds import CLASSIC
 from kbroker.model import PartitionKey
@@ -112,6 +113,10 @@ class CommittedOffsets:
                 found[topic, partition] = offset
         return found
 
+    def includes_any(self, names: frozenset[str]) -> bool:
+        """Return whether any of these topics has an offset."""
+        return not self._topics.keys().isdisjoint(names)
+
     def count(self, topic: str) -> int:
         """Return the number of a topic's partitions that have an offset."""
         found = self._topics.get(topic)
@@ -132,11 +137,12 @@ class CommittedOffsets:
             same.partitions = topic.partitions.copy()
         return copied
 
-    def all(self) -> Iterator[tuple[str, int, Offset]]:
-        """Yield every offset with its topic and partition."""
+    def all(self, is_wanted: Callable[[str], bool] | None = None) -> Iterator[tuple[str, int, Offset]]:
+        """Yield every offset with its topic and partition, or those of the topics that `is_wanted` accepts."""
         for name, topic in self._topics.items():
-            for partition, kept in topic.partitions.items():
-                yield name, partition, topic.offset(kept)
+            if is_wanted is None or is_wanted(name):
+                for partition, kept in topic.partitions.items():
+                    yield name, partition, topic.offset(kept)
 
     def topics(self) -> Iterator[tuple[str, bytes]]:
         """Yield each topic's name and the topic id of its offsets, which is all zeros if unknown."""
@@ -196,10 +202,6 @@ class GroupInUse(Protocol):
     def subscribed(self) -> frozenset[str] | None: ...
 
 
-# The protocol types whose members tell the broker which topics they read.
-SUBSCRIBING = ("consumer", "streams")
-
-
 def expired(
     offsets: CommittedOffsets, group: GroupInUse, now_ms: int, retention_ms: int
 ) -> list[PartitionKey]:
@@ -245,3 +247,11 @@ def is_of_other_topic(topic_id: bytes, current: bytes | None) -> bool:
     `current` is the id of the topic that has the name now, or None if there is no such topic.
     """
     return current is not None and topic_id not in (ZERO_UUID, current)
+
+
+def resume_offset(offset: Offset | None, topic_id: bytes | None) -> int:
+    """Return the offset at which a consumer of the topic with this id resumes, or -1 if it is *missing*.
+
+    A negative offset, and an offset of a deleted topic, are missing too, because `auto.offset.reset` applies to them.
+    """
+    return -1 if offset is None or is_of_other_topic(offset.topic_id, topic_id) else max(offset.offset, -1)

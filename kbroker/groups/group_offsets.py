@@ -15,7 +15,13 @@ from kbroker.cooperative import Queue, Work, is_large, items_per_step, run_now
 from kbroker.coordination.failures import client_error_of
 from kbroker.coordination.state_machine_log import StateMachineLog
 from kbroker.errors import ErrorCode
-from kbroker.groups.committed_offsets import CommittedOffsets, GroupInUse, expired, is_subscribed
+from kbroker.groups.committed_offsets import (
+    CommittedOffsets,
+    GroupInUse,
+    expired,
+    is_subscribed,
+    resume_offset,
+)
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.groups.records import OffsetKeys, Record, offset_value
 from kbroker.groups.responses import reply
@@ -137,6 +143,14 @@ class GroupOffsets:
                 found += [(topic, at) for topic, at, _ in commit.offsets]
         return frozenset(found)
 
+    def undecided(self) -> list[tuple[str, int, Offset]]:
+        """Return the offsets in open transactions, including those still being written."""
+        found = [] if self._transactional is None else list(self._transactional.all())
+        for commit in self._pending or ():
+            if commit.permit is not None:
+                found += commit.offsets
+        return found
+
     def partitions(self, is_wanted: Callable[[str], bool]) -> list[PartitionKey]:
         """Return the partitions that have a committed or pending offset, for the topics that `is_wanted` accepts."""
         found = dict.fromkeys(each for each in self.committed.partitions() if is_wanted(each[0]))
@@ -149,7 +163,7 @@ class GroupOffsets:
         """Whether the log may hold an offset of one of these topics."""
         if self._pending is not None or self._transactional is not None:
             return True
-        return any(name in names for name, _ in self.committed.topics())
+        return self.committed.includes_any(names)
 
     def of_deleted_topics(
         self, partitions: list[PartitionKey], recreated: Mapping[str, bytes]
@@ -210,19 +224,27 @@ class GroupOffsets:
             [(key(topic, partition), offset_value(offset)) for topic, partition, offset in offsets], pending
         )
 
-    def commit_where_missing(self, topic: str, partitions: list[int], offset: Offset, to: Any) -> None:
-        """Commit `offset` in those of the partitions that have no committed or pending offset, and pass `to` the result.
+    def commit_where_missing(
+        self, offsets: Sequence[tuple[str, int, Offset]], to: Any, *, despite_transactions: bool
+    ) -> None:
+        """Commit those of the offsets whose partition's offset is missing, and pass `to` the result.
 
-        The partitions must fit in one step of a job, so that no member's commit can come between the check and the write.
+        An offset that is being written counts as present. So does that of an open transaction, unless
+        `despite_transactions` is set. The offsets must fit in one step of a job, so that no member's commit can come
+        between the check and the write.
         """
-        assert not is_large(len(partitions))
-        committed = self.committed
-        pending = {at for name, at, _ in self._pending_offsets() if name == topic}
-        missing = [at for at in partitions if at not in pending and committed.get(topic, at) is None]
+        assert not is_large(len(offsets))
+        committed, pending = self.committed, self.being_written()
+        spared = frozenset() if despite_transactions else self.unstable()
+        missing = [
+            (topic, at, offset)
+            for topic, at, offset in offsets
+            if (topic, at) not in spared
+            and resume_offset(pending.get((topic, at)) or committed.get(topic, at), offset.topic_id) < 0
+        ]
         if not missing:
             return reply(to, _COMMITTED)
-        offsets = tuple([(topic, at, offset) for at in missing])
-        self.commit(Commit(to, -1, "", None, offsets), lambda _: ErrorCode.NONE)
+        self.commit(Commit(to, -1, "", None, tuple(missing)), lambda _: ErrorCode.NONE)
 
     def _write(self, records: list[Record], pending: PendingCommit) -> None:
         if pending.permit is None:

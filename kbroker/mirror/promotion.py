@@ -87,16 +87,23 @@ async def cut_over(mirror: Mirror) -> Promotion:
     """
     target, survey = mirror.topics.target, await mirror.settle()
     found, selection = await assess(mirror, survey, mirror.copier.progress()), mirror.topics.selection
+    left_behind = await _left_behind(mirror, found)
     # Refuse early only for obstacles that further copying cannot resolve. The refusal lists the other obstacles too, so
     # that the user can fix all of them at once.
-    if Report(found.report.topics, []).obstacles() or any(
-        each.is_final or (each.report.state == FAILING and selection.rewinds(each.report.group))
-        for each in found.judgements
+    if (
+        left_behind
+        or Report(found.report.topics, []).obstacles()
+        or any(
+            each.is_final or (each.report.state == FAILING and selection.rewinds(each.report.group))
+            for each in found.judgements
+        )
     ):
-        _refuse(found.report.obstacles())
+        _refuse(found.report.obstacles() + left_behind)
     if copies := [copy for _, copy in survey.followed] + _closing(survey):
         await _catch_up(mirror, survey, [at for each in copies for at in survey.originals[each.name].tps])
     found = await assess(mirror, survey, mirror.copier.progress(), is_final=True)
+    # Check again, because a group may have committed its first offsets in the meantime.
+    _refuse(await _left_behind(mirror, found))
     if any(each.chosen for each in found.judgements):
         _refuse(found.report.obstacles())
         _refuse(Report([], await mirror.groups.apply_choices(found.judgements)).obstacles())
@@ -128,7 +135,7 @@ async def rehearse(mirror: Mirror) -> tuple[Assessment, list[str]]:
         logger.warning(each)
     await _warn_before_cut_over(mirror, found)
     tps = [tp for tp in found.scope.extents if tp[0] not in found.scope.promoted]
-    obstacles = found.report.obstacles()
+    obstacles = found.report.obstacles() + await _left_behind(mirror, found)
     if tps and not obstacles:
         ends = await source.offsets(tps, topics_and_configs.LATEST)
         before = await mirror.groups.uses(ends)
@@ -217,6 +224,13 @@ async def _catch_up(mirror: Mirror, survey: Survey, tps: Sequence[PartitionKey])
     await mirror.sleep(quiet_at - mirror.clock.monotonic())
     _refuse(_changes(survey, await mirror.topics.survey()))
     _refuse(_groups_in_use(before, await mirror.groups.uses(ends)) + await _topics_in_use(source, ends))
+
+
+async def _left_behind(mirror: Mirror, found: Assessment) -> list[str]:
+    """Return the refusals for unselected state topics. There are none if all selected topics are already promoted."""
+    if all(each.state == TopicState.PROMOTED.value for each in found.report.topics):
+        return []
+    return await mirror.left_behind.obstacles(found.report.groups)
 
 
 async def _warn_before_cut_over(mirror: Mirror, found: Assessment) -> None:

@@ -37,7 +37,11 @@ class Selection(NamedTuple):
 
     def has(self, name: str) -> bool:
         """Return whether a topic is selected."""
-        return _matches(name, self.included or ("*",)) and not _matches(name, self.excluded)
+        return _matches(name, self.included or ("*",)) and not self.excludes(name)
+
+    def excludes(self, name: str) -> bool:
+        """Return whether a topic matches --exclude."""
+        return _matches(name, self.excluded)
 
     def has_group(self, name: str) -> bool:
         """Return whether a group is selected."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 from kbroker.cluster.lineage import is_drill
@@ -15,13 +15,13 @@ from kbroker.errors import StartError
 from kbroker.observe.health import Health
 from kbroker.observe.logs import get_logger
 from kbroker.replication.replicas import Replicas
-from kbroker.seams import Clock, Random, Threads
+from kbroker.seams import Buffer, Clock, Random, Threads
 
 if TYPE_CHECKING:
     from kbroker.bucket.archive.store import ArchiveStore
     from kbroker.bucket.backup import Backup
     from kbroker.bucket.layout import Key
-    from kbroker.bucket.store import Bucket
+    from kbroker.bucket.store import Bucket, Listed
     from kbroker.config.bucket_url import BucketUrl
     from kbroker.storage.directory import LogDirectory
     from kbroker.tiering.tiering import Tiering
@@ -29,7 +29,58 @@ if TYPE_CHECKING:
     OpenBucket = Callable[[BucketUrl], Bucket]
 
 
-def bucket_of(settings: Settings, open_bucket: OpenBucket | None) -> Bucket | None:
+class OwnBucket:
+    """The `Bucket` that a broker backs up to. It is opened before the cluster state is known, which may redirect it."""
+
+    def __init__(self, url: BucketUrl, open_bucket: OpenBucket) -> None:
+        self._open_bucket = open_bucket
+        self._bucket = open_bucket(url)
+        self.url = self._bucket.url
+
+    def leave_restore_source(self, state: ClusterState) -> None:
+        """Switch to the cluster's own prefix if `kbroker.bucket.url` still names the source of the cluster's restore.
+
+        A restore usually gets its new prefix from a flag, so a later restart without that flag would end all backups.
+        Call this before the backup starts.
+        """
+        own = state.backup.url
+        if state.restored is None or self.url != state.restored.url or own in ("", self.url):
+            return
+        from kbroker.bucket.store import BucketError
+        from kbroker.config.bucket_url import parse_bucket_url
+
+        try:
+            self._bucket = self._open_bucket(parse_bucket_url(own))
+        except BucketError as error:
+            raise StartError(f"the cluster's backup cannot be opened: {error}") from None
+        get_logger("backup").warning(
+            "kbroker.bucket.url is ignored, because the cluster was restored from that prefix",
+            ignored=self.url,
+            url=own,
+            cure=f"set kbroker.bucket.url={own}",
+        )
+        self.url = own
+
+    def put(self, name: str, data: Buffer) -> None:
+        self._bucket.put(name, data)
+
+    def create(self, name: str, data: Buffer) -> bool:
+        return self._bucket.create(name, data)
+
+    def get(self, name: str, at: int = 0, size: int | None = None) -> bytes:
+        return self._bucket.get(name, at, size)
+
+    def get_view(self, name: str, at: int, size: int) -> Buffer:
+        return self._bucket.get_view(name, at, size)
+
+    def list(self, folder: str = "", after: str = "") -> Iterator[Listed]:
+        return self._bucket.list(folder, after)
+
+    def delete(self, names: Sequence[str]) -> None:
+        self._bucket.delete(names)
+
+
+def bucket_of(settings: Settings, open_bucket: OpenBucket | None) -> OwnBucket | None:
     """Return the bucket for `kbroker.bucket.url` without contacting it, or None if the option is not set.
 
     Raises StartError if the URL is invalid, the bucket cannot be opened, or systemd would delete its folder.
@@ -44,7 +95,7 @@ def bucket_of(settings: Settings, open_bucket: OpenBucket | None) -> Bucket | No
         url = parse_bucket_url(settings.kbroker_bucket_url)
         if url.scheme == "file" and open_bucket is None:
             private_tmp.check_outlives_service(f"/{url.prefix}")
-        return (open_bucket or opening.open_bucket)(url)
+        return OwnBucket(url, open_bucket or opening.open_bucket)
     except (ValueError, BucketError) as error:
         raise StartError(f"kbroker.bucket.url: {error}") from None
 

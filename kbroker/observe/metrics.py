@@ -207,7 +207,7 @@ PUT_ASIDE = _cluster.add(
 LOST = _cluster.add(
     Gauge, "kbroker_lost_partitions", "topic", "partitions", "restore_command",
     help="Partitions that lost their records because the broker with their only replica restarted without the "
-    "data. Reported until you run `kbroker cluster "
+    "data. Reported until the files return or you run `kbroker cluster "
     "accept-loss`. At most 100 series.",
 )
 OFFLINE = _cluster.add(
@@ -264,7 +264,17 @@ WRITE_BUFFER_BYTES = _storage.add(
 )
 DISK_FREE = _storage.add(
     Gauge, "kbroker_log_dir_free_bytes",
-    help="Free space in the file system of the log directory.",
+    help="Free space in the file system of the log directory. The trash counts as free, because it is emptied "
+    "when the disk needs room.",
+)
+TRASH_BYTES = _storage.add(
+    Gauge, "kbroker_trash_bytes",
+    help="Estimated disk space that the trash uses for deleted topics and records.",
+)
+TRASH_CONFIG_TOPICS = _storage.add(
+    Gauge, "kbroker_trash_config_deletion_topics",
+    help="Existing topics of which the trash has records that were deleted after a config change, such as a "
+    "shorter retention.",
 )
 DISK_SIZE = _storage.add(
     Gauge, "kbroker_log_dir_capacity_bytes",

@@ -93,6 +93,7 @@ PATHS: dict[str, list[Path]] = {
     "AlterShareGroupOffsets": [(Level(TOPIC, "topics", "responses"), _PARTITIONS)],
     "DeleteShareGroupOffsets": [(Level(TOPIC, "topics", "responses"),)],
     "DeleteGroups": [(Level(GROUP, "groups_names", "results"),)],
+    "PurgeDeletedGroups": [(Level(GROUP, "groups", "results"),)],
     "DescribeConfigs": [(Level(RESOURCE, "resources", "results"),)],
     "AlterConfigs": [(Level(RESOURCE, "resources", "responses"),)],
     "IncrementalAlterConfigs": [(Level(RESOURCE, "resources", "responses"),)],

@@ -17,6 +17,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeAlias, TypeVar, dataclass_transform
 
 ZERO_UUID = bytes(16)
+# The tag of kbroker's own fields. Kafka and older kbroker versions skip it. It is far above Kafka's tags, which start at 0.
+OWN_TAG = 100
 
 # The limits on the elements of one array and the tagged fields of one struct, as in Kafka 4.4. ARRAY_ELEMENTS_MAX also
 # limits the total of variable-width array elements and tagged fields in a message.

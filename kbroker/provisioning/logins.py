@@ -81,7 +81,7 @@ async def _has_more_than_acls_allow(cluster: Cluster, principal: str | None, acl
         OPERATIONS_OF[Resource.CLUSTER],
     )
     try:
-        granted = (await (await cluster.any()).ask(request, newest=0)).cluster_authorized_operations
+        granted = (await cluster.send(request, newest=0)).cluster_authorized_operations
     except TooOld:
         return False
     on_cluster = [acl for acl in acls if acl.resource == Resource.CLUSTER]

@@ -196,6 +196,31 @@ class Provisioner:
                 f"{change}"
             )
 
+    async def keep_declared_factors(self) -> str | None:
+        """Stop the controller from raising a replication factor that the file declares. Return a warning if that is denied.
+
+        This is not a change in the plan, because the topic already matches the file.
+        """
+        declared = {
+            topic.name: factor
+            for topic in self._wanted.topics
+            if (factor := self._choices.replication_factor or topic.replication_factor)
+            and topic.name in self._state.following
+        }
+        if not declared or self._choices.dev:
+            return None
+        try:
+            await applying.keep_factors(self._cluster, declared)
+        except KafkaError as error:
+            if error.code not in rights.DENIALS:
+                raise
+            return (
+                f"the controller may add replicas to {some_names(list(declared))}, which got the default "
+                "replication factor when it was created. To keep the factor in the file, apply it once as a user "
+                "with ALTER on the cluster"
+            )
+        return None
+
     async def _compare(self, choices: Choices) -> Plan:
         cluster = self._cluster
         sections = [

@@ -60,6 +60,8 @@ class State:
     unseen_topics: str | None = None  # set if `hidden_topics` may be incomplete; says how to fix that
     # The topics that are a mirror's copies of topics in another cluster.
     mirrored: set[str] = field(default_factory=set)
+    # The topics whose replication factor follows the cluster. Not read for an export.
+    following: set[str] = field(default_factory=set)
     # Each topic's configs for `consequences_of`. Unlike `definitions`, they include the configs in which `kbroker mirror`
     # stores its state.
     topic_configs: dict[str, dict[str, str]] = field(default_factory=dict)

@@ -9,7 +9,7 @@ from contextlib import suppress
 from math import inf
 from typing import NamedTuple, TypeVar
 
-from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin import topic_changes, topics_and_configs
 from kbroker.client.admin.isolation import READ_COMMITTED
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import connect
@@ -153,8 +153,13 @@ class SchemaTopic:
         replicas = max(min(upkeep.REPLICAS, len(self._cluster.brokers)), await self._default_replicas())
         configs = upkeep.configs_for(replicas)
         try:
-            await topics_and_configs.create_topic(
-                self._cluster, self.name, partitions=1, replicas=replicas, configs=configs
+            await topic_changes.create_topic(
+                self._cluster,
+                self.name,
+                partitions=1,
+                replicas=replicas,
+                configs=configs,
+                follows_cluster=True,
             )
         except KafkaError as error:
             # Another instance may have created the topic first.
@@ -194,7 +199,7 @@ class SchemaTopic:
         )
 
         async def ask() -> int:
-            response = await (await self._cluster.leader(self.name, 0)).ask(request, newest=7)
+            response = await (await self._cluster.route(request)).ask(request, newest=7)
             part = response.topics[0].partitions[0]
             if part.error_code:
                 raise error_about(f"the topic {self.name}", part.error_code)
@@ -242,7 +247,7 @@ class SchemaTopic:
 
         async def ask() -> None:
             # Use a separate connection, so that reads do not queue behind a produce request that waits for replication.
-            leader = await self._cluster.broker(await self._cluster.leader_id(self.name, 0), patient=True)
+            leader = await self._cluster.route(request, patient=True)
             part = (await leader.ask(request, newest=TOPIC_NAMES)).responses[0].partition_responses[0]
             if part.error_code and code_of(part.error_code) not in _TAKEN:
                 raise error_about(f"the topic {self.name} cannot be written", part.error_code)

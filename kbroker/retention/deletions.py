@@ -22,6 +22,7 @@ from kbroker.replication import record_deletion
 from kbroker.replication.deletion_limits import Held
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
+from kbroker.storage.expiry import Cause
 from kbroker.storage.retention import Old, bytes_below_start
 
 logger = logs.get_logger("replication")
@@ -203,7 +204,9 @@ class Deletions:
         if records > 0:
             try:
                 # The callback ignores errors, because the log reports them itself.
-                record_deletion.delete_records(partition, asked.start, lambda start, error: None)
+                record_deletion.delete_records(
+                    partition, asked.start, lambda start, error: None, cause=Cause.FINAL
+                )
             except KafkaError:
                 return False
             self.deleted_records += records

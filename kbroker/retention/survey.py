@@ -93,10 +93,13 @@ class Survey:
         self._marked: set[Partition] = set()  # the partitions whose folders have WAS_IN_SYNC_FILE
 
     def space(self) -> Usage:
-        """Return the disk's size, free space and usage limit, without scanning the logs. Raises OSError on failure."""
+        """Return the disk's size, free space and usage limit, without scanning the logs. Raises OSError on failure.
+
+        The trash counts as free, so no record is deleted or offloaded to make room for it.
+        """
         disk, path = self._directory.disk, self._directory.path
         percent = self._settings.kbroker_retention_disk_percent
-        return Usage(disk.total_bytes(path), disk.free_bytes(path), {}, percent)
+        return Usage(disk.total_bytes(path), self._directory.usable_bytes(), {}, percent)
 
     def is_above_threshold(self) -> bool:
         """Return whether the disk is so full that archived segments should be deleted locally."""
@@ -170,7 +173,9 @@ class Survey:
         # Take the following measurements without yielding. If the broker wrote or removed a file between two of them, the
         # difference would be attributed to another program.
         space, logs = self.space(), [each.log for each in counted]
-        reserved_bytes = directory.disk.unused_bytes(directory.path) - space.free_bytes
+        reserved_bytes = (
+            directory.disk.unused_bytes(directory.path) + directory.trash.size_bytes - space.free_bytes
+        )
         return Reading(
             at=self._clock.monotonic(),
             total_bytes=space.total_bytes,

@@ -118,6 +118,8 @@ class MetadataCache:
     def _partition(self, index: int, partition: PartitionState, view: View) -> MetadataResponsePartition:
         reachable, known, kind = view
         replicas = partition.replicas
+        if partition.is_lost:  # report a lost replica as if its broker were down
+            known, reachable = known.difference(partition.isr), reachable.difference(partition.isr)
         isr = tuple(member for member in partition.isr if member in known)  # as in `ClusterState.shown_isr`
         error = ErrorCode.NONE
         leader = partition.leader

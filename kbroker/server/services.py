@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from kbroker.server.producer_ids import ProducerIds
     from kbroker.server.quotas.limits import Quotas
     from kbroker.server.readers import Readers
+    from kbroker.server.replaced_names import ReplacedNames
     from kbroker.server.share_sessions import ShareSessions
     from kbroker.server.unsupported_clients import UnsupportedClients
     from kbroker.share.shares import Shares
@@ -58,6 +59,7 @@ class Services:
     calls: Calls
     gate: FeatureGate
     drained: DrainedBrokers
+    replaced_names: ReplacedNames
     partitions: Replicas
     groups: GroupCoordinator
     transactions: TransactionCoordinator

@@ -15,6 +15,9 @@ LOCK_FILE = ".lock"
 STOP_LOCK_FILE = ".stop.lock"
 META_FILE = "meta.properties"
 CLEAN_FILE = ".kafka_cleanshutdown"
+# Shows that kbroker has served from the directory, so that it is not taken for Apache Kafka's or for a new one if the
+# metadata log is lost. The name has no leading dot, so that `rm -r DIR/*` removes it together with the data.
+MARKER_FILE = "kbroker.marker"
 UNKNOWN_EPOCH = -1
 
 # The version in meta.properties while the directory has a journal. Apache Kafka and kbroker releases without a journal
@@ -111,7 +114,12 @@ def claim(
 
 def _is_unused(disk: Disk, path: str, values: dict[str, str]) -> bool:
     """Return whether a directory has no cluster id and no partitions, so that its node.id may still be changed."""
-    return not values.get("cluster.id") and not any(re.search(r"-\d+$", name) for name in disk.list(path))
+    return not values.get("cluster.id") and not has_partition_folders(disk, path)
+
+
+def has_partition_folders(disk: Disk, path: str) -> bool:
+    """Return whether the log directory `path` has an entry that is named like a partition's folder."""
+    return any(re.search(r"-\d+$", name) for name in disk.list(path))
 
 
 def write_identity(disk: Disk, path: str, identity: Identity, *, fsync: bool) -> None:

@@ -40,6 +40,7 @@ class Sifted(NamedTuple):
     # Whether waiting for new records would not enlarge the result, because it ends at a limit or was filtered.
     is_full: bool
     headers: int  # the cost of the read, as the number of batch headers examined
+    is_last_header: bool = False  # whether `records` is only a header without records, which ends at `up_to`
 
 
 def sift(
@@ -70,7 +71,7 @@ def sift(
                 return Sifted(region, region, True, headers)
             skips, skipped = skips + 1, skipped + size
             if last.next_offset >= up_to or skips == SKIPS_MAX or skipped >= COPY_BYTES:
-                return Sifted(bare_header(last), source, True, headers)
+                return Sifted(bare_header(last), source, True, headers, last.next_offset >= up_to)
             found = log.read(
                 last.next_offset, up_to=up_to, max_bytes=max_bytes, min_one=min_one, wait=wait, intact=True
             )

@@ -11,15 +11,13 @@ from typing import Any, NamedTuple, TypeVar
 
 from kbroker.client.admin.groups import list_all_groups
 from kbroker.client.cluster import Cluster
-from kbroker.client.connection import Address, Connection
+from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError
-from kbroker.client.memo import Memo
 from kbroker.client.sasl import Credentials
 from kbroker.client.schemas.registry import Registry
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
 from kbroker.config.client_files import ClientAccess
-from kbroker.protocol.wire import Message
 from kbroker.provisioning.changes import Plan, Step, pairs
 from kbroker.provisioning.definitions import Definitions, Group, WrongDefinition
 from kbroker.provisioning.files import Files, name_of
@@ -35,9 +33,6 @@ T = TypeVar("T")
 # created. A plan that would change other clients' resources is therefore computed again after this delay.
 SECOND_LOOK_SECONDS = 1.0
 
-# A function that sends a request with the given API version to the broker, and returns the response.
-Ask = Callable[[Message, int], Any]
-
 
 class Sharing(NamedTuple):
     """The rules for what a test run may change on a cluster that other clients use too."""
@@ -48,31 +43,30 @@ class Sharing(NamedTuple):
 
 
 def apply_file(
-    servers: str,
+    cluster: Cluster,
     paths: Sequence[str],
     registry_url: str | None,
     environment: Mapping[str, str],
-    inside: Ask | None = None,
     *,
+    is_inside: bool = False,
     sharing: Sharing | None = None,
-    access: ClientAccess | None = None,
 ) -> list[str]:
     """Apply files as `kbroker apply --dev` does, and return the names of the created topics.
 
-    With `inside`, requests go to that function instead of a socket. `sharing` limits the changes on a cluster that
-    other clients use too, and `access` has the login for a secured cluster. Raises ValueError if the files are invalid
-    or a change is not allowed, and RuntimeError for a `ClientError`.
+    `cluster` is a new client, and `is_inside` means that ACLs do not apply to it. `sharing` limits the changes on a
+    cluster that other clients use too. Raises ValueError if the files are invalid or a change is not allowed, and
+    RuntimeError for a `ClientError`.
     """
 
     async def run() -> list[str]:
-        addresses = _addresses_in(servers)
+        addresses = tuple(cluster.bootstrap)
         files, registry = Files.at(paths), None
         async with AsyncExitStack() as stack:
             if settings := registry_settings(ClientSettings(addresses), registry_url, by="schema_registry"):
                 registry = stack.enter_context(closing(Registry(settings)))
-            cluster = await stack.enter_async_context(cluster_at(servers, inside, access))
+            await stack.enter_async_context(cluster)
             provisioner = Provisioner(
-                files, cluster, registry, Choices(dev=True), environment, may_lock_out=inside is not None
+                files, cluster, registry, Choices(dev=True), environment, may_lock_out=is_inside
             )
             if sharing is None:
                 plan = await provisioner.plan()
@@ -105,15 +99,9 @@ def run_in_thread(work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         return thread.submit(lambda: asyncio.run(work())).result()
 
 
-def _addresses_in(servers: str) -> tuple[Address, ...]:
-    return tuple(Address(*each) for each in parse_servers(servers).addresses)
-
-
-def cluster_at(servers: str, inside: Ask | None, access: ClientAccess | None) -> Cluster:
-    """Return a client that sends its requests to `inside`, or else to `servers` with the login in `access`."""
-    addresses = _addresses_in(servers)
-    if inside is not None:
-        return _InsideCluster(addresses[0], inside)
+def cluster_at(servers: str, access: ClientAccess | None = None) -> Cluster:
+    """Return a client that connects to `servers`, with the login in `access` if it has one."""
+    addresses = [Address(*each) for each in parse_servers(servers).addresses]
     if access is None or (login := access.login) is None:
         return Cluster(addresses)
     tls = ssl.create_default_context(cafile=access.ca_file)
@@ -167,31 +155,3 @@ async def _groups_in_use(cluster: Cluster, plan: Plan) -> dict[str, Mapping[str,
     configured = {group.name: group.configs for group in state.definitions.groups}
     listed = {group.group_id for group in await list_all_groups(cluster)}
     return {name: configured.get(name, {}) for name in names if name in configured or name in listed}
-
-
-class _InsideCluster(Cluster):
-    """A client that sends all requests to one broker through `ask`, whatever address the broker advertises."""
-
-    def __init__(self, address: Address, ask: Ask) -> None:
-        super().__init__([address])
-        self._inside = ask
-
-    async def _connect(self, address: Address) -> Connection:
-        connection = _InsideConnection(address, self._inside)
-        await connection.negotiate()
-        return connection
-
-
-class _InsideConnection(Connection):
-    """A connection without a socket, which never fails."""
-
-    def __init__(self, address: Address, ask: Ask) -> None:
-        self.address, self._inside = address, ask
-        self.admit = self.cluster_id = self._failed = self._sasl = None
-        self._asked = True
-
-    async def _ask(self, request: Message, version: int, within: float, memo: Memo | None = None) -> Any:
-        return self._inside(request, version)
-
-    async def close(self) -> None:
-        """Do nothing, because there is no socket to close."""

@@ -10,19 +10,17 @@ from __future__ import annotations
 import _thread
 import itertools
 import posix
-from collections.abc import Callable, Coroutine, Iterator, Mapping
-from contextlib import contextmanager, suppress
-from types import TracebackType
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
-from kbroker.testing.contents import Contents, Stored, access_to, check_secure_options
+from kbroker.testing.contents import Contents, access_to, check_secure_options
 from kbroker.testing.folders import absolute, make_folder, remove_folder
 from kbroker.testing.isolation import Bookmark
 from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
-from kbroker.testing.provided_topics import ProvidedTopics
-from kbroker.testing.record import Record, in_partition
+from kbroker.testing.record import Record
 from kbroker.testing.remote_broker import RemoteBroker
-from kbroker.testing.text import NOT_RUNNING, config_name, config_text
+from kbroker.testing.text import NOT_RUNNING, broker_options, config_texts
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -45,6 +43,7 @@ TEST_CONFIG = {
     "group.streams.assignment.interval.ms": "0",
     "group.streams.initial.rebalance.delay.ms": "0",
     "log.segment.delete.delay.ms": "0",
+    "kbroker.trash.keep.ms": "0",
 }
 
 _numbers = itertools.count(1)
@@ -94,11 +93,8 @@ class Broker(Contents):
         secure: bool = False,
         **options: Any,
     ) -> None:
-        given = {**(config or {}), **options}
-        named = {config_name(name): config_text(value) for name, value in given.items()}
-        for name in ("log.dirs", "log.dir"):
-            if name in named:
-                raise ValueError(f"{name} cannot be set here. Use data_dir={named[name]!r} instead.")
+        super().__init__()
+        named = config_texts(broker_options({**(config or {}), **options}))
         if secure:
             check_secure_options(named)
         if port:
@@ -120,7 +116,6 @@ class Broker(Contents):
         # The pid of the process that started the broker. A copy of this object in a forked child must not stop it.
         self._owner = 0
         self._running: BrokerThread | RemoteBroker | None = None
-        self.provided_topics = ProvidedTopics()
         self._moving = _thread.RLock()  # held while `call` moves the broker into the test process
 
     # -- start and stop
@@ -273,25 +268,6 @@ class Broker(Contents):
         """Whether this process is a forked child of the process that started the broker."""
         return self._owner not in (0, posix.getpid())
 
-    def __enter__(self) -> Self:
-        return self.start()
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.stop()
-
-    # `start` and `stop` block only briefly, and do not depend on the caller's event loop. The async methods therefore
-    # call them directly, and work with asyncio, trio or any other framework.
-
-    async def __aenter__(self) -> Self:
-        return self.start()
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.stop()
-
     # -- use
 
     @property
@@ -311,75 +287,30 @@ class Broker(Contents):
         assert self._dir is not None, "the broker has not started"
         return Path(self._dir)
 
-    def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, Any] | None = None) -> str:
-        """Create a topic and return its name.
+    def _create_topic(self, name: str, partitions: int, config: dict[str, str]) -> None:
+        self._perform("create_topic", name, partitions, config)
 
-        Args:
-            name: The topic's name.
-            partitions: The number of partitions.
-            config: Topic configs. Sizes and durations accept units, as in `{"retention.ms": "7d"}`.
-
-        Raises:
-            KafkaError: If the topic already exists, or if the name, the number of partitions or a config is invalid.
-        """
-        self.provided_topics.make_way(self, name)
-        texts = {option: config_text(value) for option, value in (config or {}).items()}
-        self._serving().create_topic(name, partitions, texts)
-        return name
-
-    def delete_topic(self, name: str) -> None:
-        """Delete a topic and its records. Raises `KafkaError` if the topic does not exist."""
-        self.provided_topics.create_if_expected(self, name)
-        self._serving().delete_topics([name])
-
-    def topics(self) -> list[str]:
-        """Return the sorted names of all topics, except internal topics such as `__consumer_offsets`."""
-        return self._serving().topics()
+    def _delete(self, names: list[str]) -> None:
+        self._perform("delete_topics", names)
 
     def _records(
         self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
     ) -> list[Record]:
         if topic in self.provided_topics.expected and topic not in self.topics():
             return []
-        pages = self._serving().records(topic, partition, isolation, since)
-        return [record for index, page in pages for record in in_partition(index, page)]
+        return super()._records(topic, partition, isolation, since)
 
-    def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
-        return self._serving().bookmarks(topics)
-
-    @contextmanager
-    def _end_offsets(
-        self, topic: str, partition: int | None, isolation: str
-    ) -> Iterator[Callable[[], Bookmark]]:
-        yield lambda: self._serving().ends(topic, partition, isolation)
+    def _perform(self, method: str, *arguments: Any) -> Any:
+        return self._serving().perform(method, *arguments)
 
     def _access(self) -> ClientAccess:
         return access_to(self.bootstrap_servers, self._secrets)
 
-    def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
-        return self._serving().append(topic, records, partition, partitioner)
-
-    def _committed(self, group: str) -> list[tuple[str, int, int]]:
-        return self._serving().committed(group)
-
-    def _lag(self, group: str, topic: str, partition: int | None) -> int:
-        self.provided_topics.create_if_expected(self, topic)
-        return self._serving().lag(group, topic, partition)
-
-    @contextmanager
-    def _group_checks(self, topic: str | None = None) -> Iterator[Callable[..., Any]]:
-        if topic is not None:
-            self.provided_topics.create_if_expected(self, topic)
-        yield lambda *arguments: self._serving().check_groups(*arguments)
-
     def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
-        self._serving().apply(paths, registry.url if registry else None, environment)
+        self._perform("apply", paths, registry.url if registry else None, environment)
 
     def _create_user(self, name: str, password: str, acls: list[dict[str, Any]]) -> None:
-        self._serving().create_user(name, password, acls)
-
-    def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
-        self._serving().configure_group(group, config)
+        self._perform("create_user", name, password, acls)
 
     def reset(self) -> None:
         """Delete all topics, including the internal ones, and with them all groups, offsets and transactions.
@@ -389,7 +320,7 @@ class Broker(Contents):
         from kbroker.testing.registry import expect_reset
 
         expect_reset(self.bootstrap_servers)
-        self._serving().delete_topics(None)
+        self._perform("delete_topics", None)
 
     @overload
     def call(self, work: Callable[[Node], Coroutine[Any, Any, T]]) -> T: ...

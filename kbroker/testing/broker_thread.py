@@ -1,6 +1,9 @@
 """`BrokerThread`: one run of a broker, from startup to shutdown, in a thread with its own event loop and `Node`.
 
 The thread normally runs in the broker process (`host`). After `Broker.call`, it runs in the test process.
+
+Most operations are those of `Operations`, with an `InsideClient`. The methods in `DIRECT` use the broker's state and
+handlers instead, because nearly every test calls them, and the client would make such a test much slower.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kbroker.client.admin.isolation import READ_COMMITTED, aborted_batches, level_of
+from kbroker.client.errors import raise_error
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.config import Settings
 from kbroker.config.units import without_units
@@ -32,20 +36,21 @@ from kbroker.protocol.messages.topics import (
 )
 from kbroker.protocol.record import Record
 from kbroker.protocol.records import decode_records, split_batches
+from kbroker.protocol.wire import Message
 from kbroker.replication.partition import Partition
 from kbroker.server.call import Call
 from kbroker.server.handlers.topics import handle_create_topics, handle_delete_topics
 from kbroker.storage.files.disk import RealDisk
 from kbroker.testing.isolation import Bookmark, first_offset
-from kbroker.testing.messages import CALL_SECONDS_MAX
-from kbroker.testing.text import NOT_RUNNING, raise_if_refused
+from kbroker.testing.messages import CALL_SECONDS_MAX, Page
+from kbroker.testing.text import NOT_RUNNING
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
     from kbroker.server.recent_uses import RecentUses
-    from kbroker.testing.contents import Stored
     from kbroker.testing.faults.script import Script
     from kbroker.testing.inside_client import InsideClient
+    from kbroker.testing.runner import Runner
 
 logger = logs.get_logger("testing")
 
@@ -56,6 +61,20 @@ TURN_SECONDS_MAX = 1.0
 # `records` reads a partition in chunks of this size, so that the broker can serve clients between the chunks.
 READ_BYTES = 1 << 20
 LOAD_PAUSE_SECONDS = 0.002
+# The operations that are methods of `BrokerThread`.
+DIRECT = frozenset(
+    {
+        "address",
+        "apply",
+        "bookmarks",
+        "create_topic",
+        "create_user",
+        "delete_topics",
+        "ends",
+        "records",
+        "topics",
+    }
+)
 
 
 class BrokerThread:
@@ -81,6 +100,7 @@ class BrokerThread:
         self._loop, self._net = new_loop(self._turn)
         self._stopping = asyncio.Event()
         self._killed = False
+        self._runner: Runner | None = None
         self._ready = threading.Event()  # set when startup has succeeded or failed
         self._failure: BaseException | None = None
         self._thread = threading.Thread(target=self._run, args=(settings,), name="kbroker", daemon=True)
@@ -196,6 +216,19 @@ class BrokerThread:
             return DiskFailed(*failure.args)
         return failure or RuntimeError(NOT_RUNNING)
 
+    def perform(self, method: str, *arguments: Any) -> Any:
+        """Run an operation, and return its result."""
+        if method in DIRECT:
+            return getattr(self, method)(*arguments)
+        if self._runner is None:
+            from kbroker.testing.operations import Operations
+            from kbroker.testing.runner import Runner
+
+            self._runner = Runner(
+                lambda: Operations(self._client()), lambda work: self.call(lambda _: work())
+            )
+        return self._runner.perform(method, *arguments)
+
     def create_topic(self, name: str, partitions: int, config: Mapping[str, str]) -> None:
         """Create a topic. Raises KafkaError if the broker rejects the request."""
         configs = [
@@ -204,7 +237,7 @@ class BrokerThread:
         topic = CreatableTopic(name=name, num_partitions=partitions, replication_factor=1, configs=configs)
         request = CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS)
         response = self._ask(handle_create_topics, request, 7)
-        raise_if_refused(response.topics[0])
+        raise_error(response.topics[0])
 
     def delete_topics(self, names: list[str] | None) -> None:
         """Delete the named topics. If `names` is None, delete all topics, including the internal ones."""
@@ -216,7 +249,7 @@ class BrokerThread:
         request = DeleteTopicsRequest(topics=topics, timeout_ms=TIMEOUT_MS)
         response = self._ask(handle_delete_topics, request, 6)
         for result in response.responses:
-            raise_if_refused(result)
+            raise_error(result)
 
     def _ask(self, handler: Callable[..., Any], request: object, version: int) -> Any:
         call = _call(version)
@@ -230,7 +263,7 @@ class BrokerThread:
 
     def records(
         self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
-    ) -> Iterator[tuple[int, list[Record]]]:
+    ) -> Iterator[Page]:
         """Yield the records visible to consumers, as (partition, records) chunks.
 
         Raises KeyError if the topic or partition does not exist.
@@ -269,45 +302,34 @@ class BrokerThread:
         found: Bookmark = self.call(lambda node: _ends(node, topic, partition, decided=decided))
         return found
 
-    def append(self, topic: str, records: list[Any], partition: int | None, partitioner: str) -> Stored:
-        """Produce records that share one key. Raises KeyError if the topic or partition does not exist."""
-        return self._client()._append(topic, records, partition, partitioner)
-
-    def committed(self, group: str) -> list[tuple[str, int, int]]:
-        """Return a group's committed offsets as (topic, partition, offset) tuples."""
-        return self._client()._committed(group)
-
-    def lag(self, group: str, topic: str, partition: int | None) -> int:
-        """Return a group's lag in a topic, or in one partition."""
-        return self._client()._lag(group, topic, partition)
-
-    def check_groups(self, method: str, *arguments: Any) -> Any:
-        """Call a method of `GroupChecks`."""
-        from kbroker.testing.group_checks import GroupChecks
-        from kbroker.testing.group_client import GroupClient
-
-        return GroupChecks(GroupClient(self._client()), is_own=True).call(method, *arguments)
-
     def apply(self, paths: list[str], registry_url: str | None, environment: dict[str, str]) -> None:
         """Apply the `kbroker apply` files at `paths`. `registry_url` is the schema registry for their schemas."""
         from kbroker.testing.applying import apply_file
 
-        apply_file(self.address()[0], paths, registry_url, environment, self._client().ask)
+        apply_file(self._client(), paths, registry_url, environment, is_inside=True)
 
     def create_user(self, name: str, password: str, acls: list[dict[str, Any]]) -> None:
         """Create a SCRAM user with its ACLs."""
         from kbroker.testing.user_creation import create_user
 
-        create_user(self.address()[0], name, password, acls, self._client().ask)
-
-    def configure_group(self, group: str, config: dict[str, str | None]) -> None:
-        """Set or unset configs of a group."""
-        self._client()._configure_group(group, config)
+        create_user(self._client(), name, password, acls)
 
     def _client(self) -> InsideClient:
-        from kbroker.testing.inside_client import InsideClient
+        from kbroker.client.connection import Address
+        from kbroker.testing.inside_client import InsideClient, respond
 
-        return InsideClient(self.address()[0], self.call, _Test(self._node.endpoints[0].listener))
+        if not self.serves:
+            raise self._ended()
+        at = self._node.endpoints[0]
+        caller = _Test(at.listener)
+
+        async def ask(request: Message, version: int) -> Any:
+            if asyncio.get_running_loop() is self._loop:
+                return await respond(self._node, caller, request, version)
+            # `apply` and `create_user` have their own event loop, so that their work does not block the broker.
+            return self.call(lambda node: respond(node, caller, request, version))
+
+        return InsideClient(Address(at.host or "localhost", at.port), ask)
 
 
 def _readable(

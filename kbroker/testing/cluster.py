@@ -1,6 +1,6 @@
 """`Cluster`: several brokers for a test, each in its own process, so that it can be killed or paused.
 
-`ClusterBroker` manages one broker's process. The methods for topics, records and leaders are ordinary Kafka clients.
+`ClusterBroker` manages one broker's process. The methods for topics, records and leaders use `ClusterOperations`.
 Brokers learn of a change at different times, so these methods poll until all running brokers report the same metadata.
 """
 
@@ -8,41 +8,34 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from functools import cache, partial
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
 from kbroker.children.secured import PEER_LISTENER, Secrets, is_secured
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_command, voter_count
 from kbroker.cluster.names import GROUPS_TOPIC
-from kbroker.config.options import ConfigSource, ResourceType
-from kbroker.errors import ErrorCode, StartError
-from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
-from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from kbroker.protocol.wire import Message
-from kbroker.testing import external, leaders
+from kbroker.errors import StartError
 from kbroker.testing.broker import TEST_CONFIG
 from kbroker.testing.cluster_broker import ClusterBroker
-from kbroker.testing.connections import ConnectionPool, PooledClient
-from kbroker.testing.contents import Address, Contents, Stored, access_to, check_secure_options
-from kbroker.testing.external import ExternalBroker, NotYet, Wire, until
+from kbroker.testing.contents import Contents, access_to, check_secure_options
 from kbroker.testing.folders import make_folder, remove_folder
 from kbroker.testing.isolation import Bookmark
-from kbroker.testing.provided_topics import ProvidedTopics
+from kbroker.testing.messages import Stored, View
+from kbroker.testing.provided_topics import AS_CONFIGURED
 from kbroker.testing.record import Record
-from kbroker.testing.text import config_name, raise_if_refused
+from kbroker.testing.remote_broker import RemoteClient
+from kbroker.testing.text import broker_options, config_texts
+from kbroker.testing.waiting import wait_until
 
 if TYPE_CHECKING:
     from kbroker.config.client_files import ClientAccess
-    from kbroker.testing.group_client import GroupClient
     from kbroker.testing.registry import SchemaRegistry
-    from kbroker.testing.secured_client import Connector
 
 # The startup timeout is counted in polling steps instead of measured with a clock, because a test may freeze the time.
 START_STEP_MS = 50
 START_STEPS_MAX = 1200
+LOOK_SECONDS = 0.02  # the longest pause between two looks at the brokers' metadata
 
 # These defaults keep a slow broker on a busy test machine from losing its leaderships. The caller's options override
 # them.
@@ -98,23 +91,23 @@ class Cluster(Contents):
         secure: bool = False,
         **options: Any,
     ) -> None:
+        super().__init__()
         if not isinstance(brokers, int) or not 1 <= brokers <= BROKERS_MAX:
             raise ValueError(f"brokers={brokers!r}: give a number from 1 to {BROKERS_MAX}")
         self._voters = voter_count(brokers) if voters is None else voters
         if not 1 <= self._voters <= brokers:
             raise ValueError(f"voters={voters}: give a number from 1 to {brokers}, the number of brokers")
-        self.config = _named({**(config or {}), **options})  # read each time a broker starts
+        self.config = broker_options({**(config or {}), **options})  # read each time a broker starts
         self.brokers = [ClusterBroker(node_id, {}) for node_id in range(brokers)]
         for node_id, own in (per_broker or {}).items():
-            self[node_id].config.update(_named(own))
+            self[node_id].config.update(broker_options(own))
         self._kept_dir = None if data_dir is None else Path(data_dir).absolute()
         self._temporary_dir: str | None = None
         self.secure = secure
         self._secrets: Secrets | None = None
-        self._connector: Connector | None = None
-        self._pool = ConnectionPool(self._connect)
+        self._login: list[str] | None = None
+        self._client = RemoteClient()
         self._owner = os.getpid()
-        self.provided_topics = ProvidedTopics()
 
     def __getitem__(self, node_id: int) -> ClusterBroker:
         """Return the broker with this id. Raises `IndexError` if there is no such broker."""
@@ -171,7 +164,7 @@ class Cluster(Contents):
         if self._temporary_dir is not None:
             remove_folder(self._temporary_dir)
             self._temporary_dir = None
-        self._secrets = self._connector = None
+        self._secrets = self._login = None
         return None
 
     def kill(self, *brokers: int) -> None:
@@ -190,7 +183,7 @@ class Cluster(Contents):
         """Freeze the given brokers, or all brokers, with SIGSTOP. Their connections stay open but get no responses."""
         for broker in self._chosen(brokers):
             broker.send(signal.SIGSTOP)
-        self._pool.discard()
+        self._client.close()
 
     def resume(self, *brokers: int) -> None:
         """Resume the given paused brokers, or all paused brokers, with SIGCONT."""
@@ -202,7 +195,7 @@ class Cluster(Contents):
 
         `config` contains options for the new broker only. Raises the same errors as `start`.
         """
-        broker = ClusterBroker(len(self.brokers), _named(config or {}))
+        broker = ClusterBroker(len(self.brokers), broker_options(config or {}))
         self.brokers.append(broker)
         self.start(broker.id)
         return broker.id
@@ -213,15 +206,6 @@ class Cluster(Contents):
         except BaseException:
             self.stop()
             raise
-
-    def __exit__(self, *_: object) -> None:
-        self.stop()
-
-    async def __aenter__(self) -> Self:
-        return self.__enter__()
-
-    async def __aexit__(self, *_: object) -> None:
-        self.stop()
 
     def _chosen(self, ids: Sequence[int]) -> list[ClusterBroker]:
         return [self[node_id] for node_id in dict.fromkeys(ids)] or list(self.brokers)
@@ -236,13 +220,13 @@ class Cluster(Contents):
     def _prepare_security(self) -> None:
         """Create the missing certificates of a secured cluster. Refuse to serve secured data without security."""
         if self.secure:
-            from kbroker.testing.secured_client import Connector
+            from kbroker.testing.registry import login_for
 
             for broker in self.brokers:
                 check_secure_options([*self.config, *broker.config])
             self._secrets = Secrets.of_cluster(str(self._folder()))
             self._secrets.prepare(broker.id for broker in self.brokers)
-            self._connector = Connector(self._access())
+            self._login = login_for(self)
         elif self._kept_dir is not None and is_secured(str(self._kept_dir)):
             raise StartError(
                 f"{self._kept_dir} contains a secured cluster. Pass `secure=True`, or use another `data_dir`."
@@ -276,9 +260,7 @@ class Cluster(Contents):
             _PLAIN_LISTENER in str(self._options_of(each)["listeners"]).split(",") for each in self.brokers
         ):
             ids = {broker.id for broker in brokers if not broker.paused}
-            self._wait_for(
-                [], "list the started brokers", lambda view: ids <= {b.node_id for b in view.brokers}
-            )
+            self._wait_for([], "list the started brokers", lambda view: ids <= set(view["brokers"]))
 
     def _stop(self, brokers: list[ClusterBroker]) -> None:
         for broker, status in zip(brokers, self._end(brokers, signal.SIGTERM), strict=True):
@@ -289,7 +271,7 @@ class Cluster(Contents):
         for broker in brokers:
             broker.send(number)
         statuses = [broker.reap() for broker in brokers]
-        self._pool.discard()
+        self._client.close()
         return statuses
 
     # -- use. These methods connect to each broker's `{port}` as a client, in plaintext unless the cluster is secured.
@@ -307,12 +289,11 @@ class Cluster(Contents):
             TimeoutError: If there is no such leader after 30 seconds.
         """
 
-        def leader_in(view: MetadataResponse) -> int | None:
-            by_index = {part.partition_index: part.leader_id for part in view.topics[0].partitions}
-            return by_index.get(partition)
+        def leader_in(view: View) -> int | None:
+            return {index: leader for index, (leader, _) in enumerate(view["topics"][0])}.get(partition)
 
-        if not any(view.topics[0].partitions for view in self._views([topic])):
-            self.provided_topics.create_if_expected(self, topic)
+        if not any(map(_has_topics, self._views([topic]))):
+            self._expect_use(topic)
         if all(leader_in(view) is None for view in self._views([topic])):
             raise KeyError(f"there is no partition {partition} of a topic {topic!r}")
         return self._agreed([topic], f"leader of {topic}-{partition}", leader_in)
@@ -323,7 +304,7 @@ class Cluster(Contents):
         Raises:
             TimeoutError: If there is no such controller after 30 seconds.
         """
-        return self._agreed([], "controller", lambda view: view.controller_id)
+        return self._agreed([], "controller", lambda view: view["controller"])
 
     def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
         """Move a partition's leadership with a reassignment and an election, and return the new leader's id.
@@ -350,20 +331,16 @@ class Cluster(Contents):
         elif self[to].id not in awake:
             raise ValueError(f"to={to}: that broker does not serve; choose among {awake}")
         wanted = [to, *(each for each in replicas if each != (to if to in replicas else leader))]
-        ask = partial(self._ask, self[self.controller()])
-        leaders.reassign(ask, topic, partition, wanted)
+        self._perform("reassign", topic, partition, wanted)
         self._wait_for(
             [topic], f"have moved {topic}-{partition}", lambda view: _replicas_in(view, partition) == wanted
         )
 
-        def look() -> None:
-            leaders.elect_first_replica(ask, topic, partition)
-            if self.leader_of(topic, partition) != to:
-                raise NotYet(
-                    f"broker {to} does not lead {topic}-{partition} after {external.RESPONSE_SECONDS_MAX:.0f} s"
-                )
+        def is_elected() -> bool:
+            self._perform("elect", topic, partition)
+            return self.leader_of(topic, partition) == to
 
-        until(look)
+        wait_until(is_elected, f"broker {to} does not lead {topic}-{partition}", LOOK_SECONDS)
         return to
 
     def coordinator_of(self, group: str) -> int:
@@ -386,11 +363,10 @@ class Cluster(Contents):
         # Imported lazily, because it loads many of the broker's modules.
         from kbroker.coordination.shards import spread
 
-        until(lambda: leaders.find_coordinator(partial(self._ask, self[self.controller()]), group))
-        self._wait_for(
-            [GROUPS_TOPIC], "know the topic of groups", lambda view: bool(view.topics[0].partitions)
-        )
-        return spread(group) % len(self._views([GROUPS_TOPIC])[0].topics[0].partitions)
+        self.controller()
+        self._perform("find_coordinator", group)
+        views = self._wait_for([GROUPS_TOPIC], "know the topic of groups", _has_topics)
+        return spread(group) % len(views[0]["topics"][0])
 
     def create_topic(
         self,
@@ -398,7 +374,7 @@ class Cluster(Contents):
         partitions: int = 1,
         config: Mapping[str, Any] | None = None,
         *,
-        replication_factor: int = external.BROKERS_DEFAULT,
+        replication_factor: int = AS_CONFIGURED,
     ) -> str:
         """Create a topic, wait until every running broker knows it, and return its name.
 
@@ -413,147 +389,80 @@ class Cluster(Contents):
             KafkaError: If the topic already exists, or if the cluster rejects one of the arguments.
         """
         self.provided_topics.make_way(self, name)
-        request = external.creation_of(name, partitions, config, replication_factor)
-        raise_if_refused(self._ask(self[self.controller()], request, external.CREATE_TOPICS).topics[0])
-        self._wait_for([name], f"know the topic {name}", lambda view: bool(view.topics[0].partitions))
+        self._create_topic(name, partitions, config_texts(config), replication_factor)
         return name
 
-    def delete_topic(self, name: str) -> None:
-        """Delete a topic and its records, and wait until no running broker lists the topic.
+    def _create_topic(
+        self, name: str, partitions: int, config: dict[str, str], factor: int = AS_CONFIGURED
+    ) -> None:
+        self.controller()
+        self._perform("create_topic", name, partitions, config, factor)
+        self._wait_for([name], f"know the topic {name}", _has_topics)
 
-        Raises `KafkaError` if the topic does not exist.
-        """
-        self.provided_topics.create_if_expected(self, name)
-        with self._client_of(self[self.controller()]) as client:
-            client.delete_topic(name)
-        unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        self._wait_for([name], f"forget the topic {name}", lambda view: view.topics[0].error_code == unknown)
+    def _delete(self, names: list[str]) -> None:
+        self.controller()
+        self._perform("delete_topics", names)
+        self._wait_for(names, f"forget the topic {', '.join(names)}", lambda view: not any(view["topics"]))
 
     def topics(self) -> list[str]:
         """Return the sorted names of all topics, except internal topics such as `__consumer_offsets`."""
-        with self._client_of(self[self.controller()]) as client:
-            return client.topics()
+        return list(self._perform("topics", self.controller()))
 
     def _records(
         self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
     ) -> list[Record]:
-        if any(view.topics[0].partitions for view in self._views([topic])):
-            with self._client_for(topic, partition, exists=True) as client:
-                return client._records(topic, partition, isolation, since)
+        if any(map(_has_topics, self._views([topic]))):
+            self._await_leaders(topic, partition, exists=True)
+            return super()._records(topic, partition, isolation, since)
         if topic in self.provided_topics.expected:
             return []
         raise KeyError(f"there is no topic {topic!r}")
 
-    def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
-        with self._client_of(self[self.controller()]) as client:
-            return client._bookmarks(topics)
+    def _append(self, topic: str, partition: int | None, partitioner: str, records: list[Record]) -> Stored:
+        self._await_leaders(topic, partition)
+        return super()._append(topic, partition, partitioner, records)
 
-    def _append(self, topic: str, records: list[Record], partition: int | None, partitioner: str) -> Stored:
-        with self._client_for(topic, partition) as client:
-            return client._append(topic, records, partition, partitioner)
-
-    def _committed(self, group: str) -> list[tuple[str, int, int]]:
-        with self._client_of(self[self.coordinator_of(group)]) as client:
-            return client._committed(group)
-
-    def _lag(self, group: str, topic: str, partition: int | None) -> int:
-        self.provided_topics.create_if_expected(self, topic)
+    def _await_group(self, group: str, topic: str | None = None, partition: int | None = None) -> None:
         self.coordinator_of(group)
-        with self._client_for(topic, partition) as client:
-            return client._lag(group, topic, partition)
-
-    @contextmanager
-    def _group_checks(self, topic: str | None = None) -> Iterator[Callable[..., Any]]:
-        from kbroker.testing.group_checks import GroupChecks
-
         if topic is not None:
-            self.provided_topics.create_if_expected(self, topic)
-        with self._polling_client() as client:
-            yield lambda *arguments: GroupChecks(client(), is_own=True).call(*arguments)
-
-    @contextmanager
-    def _end_offsets(
-        self, topic: str, partition: int | None, isolation: str
-    ) -> Iterator[Callable[[], Bookmark]]:
-        with self._polling_client() as client:
-            yield lambda: client().ends(topic, partition, isolation)
-
-    @contextmanager
-    def _polling_client(self) -> Iterator[Callable[[], GroupClient]]:
-        """Provide a function that returns a client of a running broker. The connections stay open for the whole wait."""
-        from kbroker.testing.group_client import GroupClient
-
-        def paused() -> list[Address]:
-            return [(broker.host, broker.port()) for broker in self.brokers if broker.paused]
-
-        @cache
-        def client_of(broker_id: int) -> GroupClient:
-            return GroupClient(clients.enter_context(self._client_of(self[broker_id])), paused)
-
-        with ExitStack() as clients:
-            yield lambda: client_of(self._awake()[0].id)
+            self._await_leaders(topic, partition)
 
     def _apply(self, paths: list[str], registry: SchemaRegistry | None, environment: dict[str, str]) -> None:
-        from kbroker.testing.applying import apply_file
+        from kbroker.testing.applying import apply_file, cluster_at
 
-        servers = self[self.controller()].bootstrap_servers
-        created = apply_file(
-            servers, paths, registry.url if registry else None, environment, access=self._access()
-        )
-        self._wait_for(
-            created, "know the file's topics", lambda view: all(each.partitions for each in view.topics)
-        )
+        client = cluster_at(self[self.controller()].bootstrap_servers, self._access())
+        created = apply_file(client, paths, registry.url if registry else None, environment)
+        self._wait_for(created, "know the file's topics", _has_topics)
 
     def _create_user(self, name: str, password: str, acls: list[dict[str, Any]]) -> None:
+        from kbroker.testing.applying import cluster_at
         from kbroker.testing.user_creation import create_user
 
-        servers, awake = self[self.controller()].bootstrap_servers, [broker.id for broker in self._awake()]
-        create_user(servers, name, password, acls, access=self._access(), brokers=awake)
+        client = cluster_at(self[self.controller()].bootstrap_servers, self._access())
+        create_user(client, name, password, acls, brokers=[broker.id for broker in self._awake()])
 
     def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
-        controller = self[self.controller()]
-        with self._client_of(controller) as client:
-            client._configure_group(group, config)
-        asked = DescribeConfigsResource(
-            resource_type=ResourceType.GROUP, resource_name=group, configuration_keys=list(config)
+        self.controller()
+        super()._configure_group(group, config)
+        wait_until(
+            lambda: self._perform("have_same_configs", group, list(config)),
+            f"not all brokers know the configs of {group}",
+            LOOK_SECONDS,
         )
 
-        def seen_by(broker: ClusterBroker) -> list[Any]:
-            response = self._ask(broker, DescribeConfigsRequest(resources=[asked]), external.DESCRIBE_CONFIGS)
-            return [
-                (each.name, each.value)
-                for each in response.results[0].configs
-                if each.config_source == ConfigSource.GROUP
-            ]
-
-        def look() -> None:
-            if any(seen_by(broker) != seen_by(controller) for broker in self._awake()):
-                raise NotYet(
-                    f"not all brokers know the configs of {group} after {external.RESPONSE_SECONDS_MAX:.0f} s"
-                )
-
-        until(look)
-
-    def _client_for(self, topic: str, partition: int | None, *, exists: bool = False) -> ExternalBroker:
-        """Wait until the partition, or every partition if it is None, has a running leader. Then return a client.
+    def _await_leaders(self, topic: str, partition: int | None, *, exists: bool = False) -> None:
+        """Wait until the partition, or every partition if it is None, has a running leader.
 
         With `exists`, also wait until all running brokers know the topic.
         """
         awake = {broker.id for broker in self._awake()}
 
-        def is_led(view: MetadataResponse) -> bool:
-            parts = view.topics[0].partitions
-            chosen = [part for part in parts if partition in (None, part.partition_index)]
-            return bool(parts or not exists) and all(part.leader_id in awake for part in chosen)
+        def is_led(view: View) -> bool:
+            parts = view["topics"][0]
+            leaders = {leader for index, (leader, _) in enumerate(parts) if partition in (None, index)}
+            return bool(parts or not exists) and leaders <= awake
 
         self._wait_for([topic], f"know running leaders of {topic}", is_led)
-        return self._client_of(self[min(awake)])
-
-    def _client_of(self, broker: ClusterBroker) -> ExternalBroker:
-        return PooledClient(broker.bootstrap_servers, self._pool)
-
-    def _connect(self, at: Address) -> Wire:
-        return Wire(at) if (connector := self._connector) is None else connector.connect(at)
 
     def _access(self) -> ClientAccess:
         if self.secure and self._secrets is None:
@@ -566,41 +475,31 @@ class Cluster(Contents):
             raise RuntimeError("no broker of the cluster serves: start it, or use it in a with block")
         return awake
 
-    def _ask(self, broker: ClusterBroker, request: Message, version: int) -> Any:
-        with self._pool.borrowed((broker.host, broker.port())) as wire:
-            return wire.ask(request, version)
+    def _perform(self, method: str, *arguments: Any) -> Any:
+        awake = self._awake()
+        brokers = [(each.id, (each.host, each.port()) if each in awake else None) for each in self.brokers]
+        return self._client.perform({"brokers": brokers, "login": self._login}, method, *arguments)
 
-    def _views(self, topics: list[str]) -> list[MetadataResponse]:
-        asked = [MetadataRequestTopic(name=name) for name in topics]
-        request = MetadataRequest(topics=asked, allow_auto_topic_creation=False)
-        return [self._ask(broker, request, external.METADATA) for broker in self._awake()]
+    def _views(self, topics: list[str]) -> list[View]:
+        return list(self._perform("views", topics))
 
-    def _wait_for(self, topics: list[str], what: str, holds: Callable[[MetadataResponse], bool]) -> None:
-        def look() -> None:
-            if not all(map(holds, self._views(topics))):
-                raise NotYet(f"not all brokers {what} after {external.RESPONSE_SECONDS_MAX:.0f} s")
+    def _wait_for(self, topics: list[str], what: str, holds: Callable[[View], bool]) -> list[View]:
+        def look() -> list[View] | None:
+            return views if all(map(holds, views := self._views(topics))) else None
 
-        until(look)
+        return wait_until(look, f"not all brokers {what}", LOOK_SECONDS)
 
-    def _agreed(self, topics: list[str], role: str, named: Callable[[MetadataResponse], int | None]) -> int:
-        def look() -> int:
+    def _agreed(self, topics: list[str], role: str, named: Callable[[View], int | None]) -> int:
+        def look() -> ClusterBroker | None:
             names = set(map(named, self._views(topics)))
-            for broker in self._awake():
-                if names == {broker.id}:
-                    return broker.id
-            raise NotYet(f"no running broker is the {role} after {external.RESPONSE_SECONDS_MAX:.0f} s")
+            return next((broker for broker in self._awake() if names == {broker.id}), None)
 
-        return until(look)
+        return wait_until(look, f"no running broker is the {role}", LOOK_SECONDS).id
 
 
-def _replicas_in(view: MetadataResponse, partition: int) -> list[int]:
-    return next(part.replica_nodes for part in view.topics[0].partitions if part.partition_index == partition)
+def _has_topics(view: View) -> bool:
+    return all(view["topics"])
 
 
-def _named(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the options with dotted names. Raises ValueError for `log.dirs` and `log.dir`."""
-    named = {config_name(name): value for name, value in options.items()}
-    for name in ("log.dirs", "log.dir"):
-        if name in named:
-            raise ValueError(f"{name} cannot be set here. Use data_dir={named[name]!r} instead.")
-    return named
+def _replicas_in(view: View, partition: int) -> list[int]:
+    return view["topics"][0][partition][1]

@@ -1,7 +1,7 @@
 """`Contents`: the methods for writing and inspecting data that `Broker`, `Cluster` and `ExternalBroker` share.
 
-This module validates arguments, `Waits` adds the waits, and the subclasses talk to the brokers. It uses no clock or
-socket that a test may have patched.
+This module validates arguments, `Waits` adds the waits, and `Operations` does the work in the broker process. The
+methods use no clock or socket that a test may have patched.
 """
 
 from __future__ import annotations
@@ -9,14 +9,16 @@ from __future__ import annotations
 import posix
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, Self
 
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.testing.folders import absolute
-from kbroker.testing.isolation import Bookmark, Isolation
-from kbroker.testing.provided_topics import AS_CONFIGURED
+from kbroker.testing.isolation import Isolation
+from kbroker.testing.messages import NOW, Stored
+from kbroker.testing.provided_topics import AS_CONFIGURED, ProvidedTopics
 from kbroker.testing.record import Headers, Record, in_partition
-from kbroker.testing.text import config_text
+from kbroker.testing.text import config_text, config_texts
 from kbroker.testing.waits import GROUP_WAIT_SECONDS, Waits, check_names, check_number
 
 if TYPE_CHECKING:
@@ -33,14 +35,8 @@ if TYPE_CHECKING:
 __tracebackhide__ = True
 
 PARTITIONERS = ("murmur2", "crc32")
-NOW = -1  # a placeholder timestamp that is replaced with the current time when the record is sent
 
 Text = bytes | str | None
-# The result of an append: the partition, and the offset and timestamp of each record.
-Stored = tuple[int, list[tuple[int, int]]]
-Address = tuple[str, int]
-# The address of each partition's leader in one topic. A missing leader is looked up again.
-Leaders = dict[int, Address]
 
 
 class Contents(Waits):
@@ -48,25 +44,23 @@ class Contents(Waits):
 
     secure = False  # whether the broker or cluster was created with `secure=True`
 
+    def __init__(self) -> None:
+        self.provided_topics = ProvidedTopics()
+
     @abstractmethod
     def _access(self) -> ClientAccess: ...
 
     @abstractmethod
-    def create_topic(self, name: str, partitions: int = 1) -> str: ...
+    def start(self) -> Self: ...
 
     @abstractmethod
-    def _bookmarks(self, topics: list[str]) -> dict[str, Bookmark]: ...
+    def stop(self) -> None: ...
 
     @abstractmethod
-    def _append(
-        self, topic: str, records: list[Record], partition: int | None, partitioner: str
-    ) -> Stored: ...
+    def _create_topic(self, name: str, partitions: int, config: dict[str, str]) -> None: ...
 
     @abstractmethod
-    def _committed(self, group: str) -> list[tuple[str, int, int]]: ...
-
-    @abstractmethod
-    def _lag(self, group: str, topic: str, partition: int | None) -> int: ...
+    def _delete(self, names: list[str]) -> None: ...
 
     @abstractmethod
     def _apply(
@@ -74,10 +68,55 @@ class Contents(Waits):
     ) -> None: ...
 
     @abstractmethod
-    def _configure_group(self, group: str, config: dict[str, str | None]) -> None: ...
-
-    @abstractmethod
     def _create_user(self, name: str, password: str, acls: list[dict[str, Any]]) -> None: ...
+
+    def _append(self, topic: str, partition: int | None, partitioner: str, records: list[Record]) -> Stored:
+        stored: Stored = self._perform("append", topic, partition, partitioner, records)
+        return stored
+
+    def _configure_group(self, group: str, config: dict[str, str | None]) -> None:
+        self._perform("configure_group", group, config)
+
+    def _await_group(self, group: str, topic: str | None = None, partition: int | None = None) -> None:
+        """Wait until a group's offsets can be read, and those of the topic or partition if one is given."""
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self.stop()
+
+    # `start` and `stop` block only briefly, and do not depend on the caller's event loop. The async methods therefore
+    # call them directly, and work with asyncio, trio or any other framework.
+
+    async def __aenter__(self) -> Self:
+        return self.__enter__()
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self.__exit__(kind, error, trace)
+
+    def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, Any] | None = None) -> str:
+        """Create a topic with the default replication factor, wait for its leaders, and return its name.
+
+        Args:
+            name: The topic's name.
+            partitions: The number of partitions.
+            config: Topic configs. Sizes and durations accept units, as in `{"retention.ms": "7d"}`.
+
+        Raises:
+            KafkaError: If the topic already exists, or if the name, the number of partitions or a config is invalid.
+        """
+        self.provided_topics.make_way(self, name)
+        self._create_topic(name, partitions, config_texts(config))
+        return name
+
+    def delete_topic(self, name: str) -> None:
+        """Delete a topic and its records, even if another client created it, and wait until the topic is gone.
+
+        Raises `KafkaError` if the topic does not exist, or if the cluster rejects the deletion.
+        """
+        self._expect_use(name)
+        self._delete([name])
 
     def client_config(self, client: str) -> dict[str, Any]:
         """Return the settings that a client library needs to connect.
@@ -249,12 +288,12 @@ class Contents(Waits):
         encoded = self._encoded(topic, "value", value_schema, values, pairs)
         records = [Record(-1, time, key, value, own) for value, own in encoded]
         try:
-            index, places = self._append(topic, records, partition, partitioner)
+            index, places = self._append(topic, partition, partitioner, records)
         except KeyError:
             if topic in self.topics():
                 raise
             self._create_unless_there(topic)
-            index, places = self._append(topic, records, partition, partitioner)
+            index, places = self._append(topic, partition, partitioner, records)
         self._note_produced(topic, index, places[-1][0])
         placed = zip(places, records, strict=True)
         return in_partition(
@@ -307,8 +346,12 @@ class Contents(Waits):
 
     def _isolate(self, topics: list[str]) -> Isolation:
         """Return the object with which `kbroker_isolate` hides the earlier records of these topics."""
-        self._isolation = Isolation(topics, self._bookmarks)
+        self._isolation = Isolation(topics, partial(self._perform, "bookmarks"))
         return self._isolation
+
+    def _expect_use(self, topic: str) -> None:
+        if topic in self.provided_topics.expected:
+            self._create_unless_there(topic)
 
     def _create_unless_there(self, topic: str) -> None:
         try:
@@ -345,14 +388,9 @@ class Contents(Waits):
             raise ValueError(
                 f"Invalid to={to!r}. Expected 'earliest', 'latest', an offset or {{partition: offset}}."
             )
-        with self._group_checks(topic) as check:
-            wanted = to if is_named else pairs
-            why = poll_reason(
-                lambda: check("commit", group, topic, wanted, share),
-                GROUP_WAIT_SECONDS,
-                self._pause_seconds_max,
-            )
-        if why:
+        self._expect_use(topic)
+        commit = partial(self._check, "commit", group, topic, to if is_named else pairs, share)
+        if why := poll_reason(commit, GROUP_WAIT_SECONDS, self._pause_seconds_max):
             raise TimeoutError(f"The offsets of group {group!r} could not be set. {why}")
 
     def committed_offsets(self, group: str) -> dict[tuple[str, int], int]:
@@ -360,7 +398,9 @@ class Contents(Waits):
 
         For a share group, return its start offsets. For a group that does not exist, return an empty dict.
         """
-        return {(topic, partition): offset for topic, partition, offset in self._committed(group)}
+        _check_group(group)
+        self._await_group(group)
+        return {(topic, index): offset for topic, index, offset in self._perform("committed", group)}
 
     def lag(self, group: str, topic: str, partition: int | None = None) -> int:
         """Return the number of offsets by which a group is behind the end of a topic.
@@ -376,7 +416,15 @@ class Contents(Waits):
         Raises:
             KeyError: If the topic or partition does not exist.
         """
-        return self._lag(group, topic, partition)
+        _check_group(group)
+        self._expect_use(topic)
+        self._await_group(group, topic, partition)
+        return int(self._perform("lag", group, topic, partition))
+
+
+def _check_group(group: Any) -> None:
+    if not isinstance(group, str):
+        raise ValueError(f"group={group!r}: give the group's id as text")
 
 
 def access_to(bootstrap_servers: str, secrets: Secrets | None) -> ClientAccess:

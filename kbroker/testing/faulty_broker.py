@@ -10,7 +10,6 @@ from __future__ import annotations
 import _thread
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Unpack
 
 from msgspec import msgpack, to_builtins
@@ -440,19 +439,12 @@ class FaultyBroker(Broker):
                     self._script.ask("drop_script", self._name)
             self._script = None
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         try:
             if error is None:
                 self.check_faults()
         finally:
             self.stop()
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.__exit__(kind, error, trace)
 
     def _begin_here(self, config: dict[str, str]) -> BrokerThread:
         from kbroker.testing.broker_thread import BrokerThread

@@ -1,7 +1,7 @@
 """`GroupChecks`: decides whether a topic's consumers are ready or have finished, and explains why not.
 
-Each public method looks at the cluster once, and takes and returns JSON values, because for a `Broker` it runs in the
-broker process. `Waits` does the polling.
+Each public method looks at the cluster once, and takes and returns JSON values, because it runs in the broker process.
+`Waits` does the polling.
 
 Readiness
 ---------
@@ -16,20 +16,29 @@ first. A fetch that is younger than the assignment, even though its age was meas
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Iterable
 from contextlib import suppress
 from math import inf
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from kbroker.client.admin import share_offsets
 from kbroker.client.admin.group_kinds import SHARE, Description, Member
+from kbroker.client.admin.groups import commit, describe_listed, list_groups
 from kbroker.client.admin.isolation import READ_COMMITTED
 from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST
+from kbroker.client.errors import ClientError, Disconnected, Silent, TooOld, Unreachable, raise_error
 from kbroker.errors import KafkaError
-from kbroker.protocol.messages.own import AssignedGroup, DescribeReadersResponse, PartitionReading
+from kbroker.protocol.messages.groups import ListedGroup
+from kbroker.protocol.messages.own import (
+    AssignedGroup,
+    DescribeReadersRequest,
+    DescribeReadersResponse,
+    PartitionReading,
+)
+from kbroker.protocol.messages.transactions import ListTransactionsRequest
 from kbroker.server.recent_uses import NAME_CHARS_MAX
-from kbroker.testing.contents import Address, Leaders
-from kbroker.testing.group_client import GroupClient
-from kbroker.testing.text import CLIENT_ID, NO_COORDINATOR_YET, PASSING
+from kbroker.testing.operations import Leaders, Operations
+from kbroker.testing.text import CLIENT_ID
 from kbroker.testing.waiting import WAIT_FIRST
 
 # An explanation examines at most this many groups, beginning with those that have members. It shows fewer.
@@ -41,10 +50,10 @@ Reader = tuple[str, str, int]  # a client id, a host and a partition
 
 
 class Found(NamedTuple):
-    """A group and its coordinator."""
+    """A group and the broker id of its coordinator."""
 
     group: Description
-    at: Address
+    at: int
 
     def topics(self) -> set[str]:
         """Return the topics that are assigned to the members."""
@@ -66,43 +75,73 @@ class Found(NamedTuple):
 
 
 class GroupChecks:
-    """The checks behind the group waits. `is_own` means that the test started the brokers, which then report fetches."""
+    """The checks behind the group waits. Only the brokers that the test started report fetches."""
 
-    def __init__(self, client: GroupClient, *, is_own: bool) -> None:
-        self._client = client
-        self._is_own = is_own
+    def __init__(self, operations: Operations) -> None:
+        self._operations, self._client = operations, operations.client
+        self._is_own = operations.client.is_own
+        self._client.disable_retries()  # the wait has its own timeout
 
-    def call(self, method: str, *arguments: Any) -> Any:
-        """Call a public method by its name."""
-        return getattr(self, method)(*arguments)
-
-    def _attempt(self, check: Callable[[], str], *, needs_topic: bool = False) -> str:
+    async def _attempt(self, check: Awaitable[str], *, needs_topic: bool = False) -> str:
         """Return the result of `check`, or the description of an error that may pass."""
         try:
-            return check()
+            return await check
         except KeyError as error:
             if needs_topic:
                 raise
             return f"{str(error.args[0]).replace('there', 'There', 1)}."
-        except (KafkaError, ConnectionError) as error:
-            if not (
-                error.code in PASSING | NO_COORDINATOR_YET if isinstance(error, KafkaError) else self._is_own
-            ):
+        except Silent:
+            raise
+        except (KafkaError, Unreachable, Disconnected) as error:
+            if not (error.code.retriable if isinstance(error, KafkaError) else self._is_own):
                 raise
             return f"The cluster is not available: {error}"
 
-    def _find(self, group: str) -> Found:
-        at = self._client.coordinator(group)
-        return Found(self._client.describe(at, group) or Description(group, "", "Empty", ""), at)
+    async def _leaders(self, topic: str) -> Leaders:
+        _, leaders = await self._operations.locate(topic)
+        return {index: await self._client.leader_id(topic, index) for index in leaders}
 
-    def _survey(self, *, with_empty: bool) -> list[Found]:
-        listed = sorted(self._client.groups(), key=lambda each: (each[2], each[0]))
-        chosen = [(name, at) for name, at, is_empty in listed if with_empty or not is_empty][:EXAMINED_MAX]
-        return [Found(group, at) for name, at in chosen if (group := self._client.describe(at, name))]
+    async def _describe(self, listed: ListedGroup) -> Found:
+        """Describe a group. A group that does not exist has no type."""
+        name = listed.group_id
+        group = await describe_listed(self._client, listed) or Description(name, "", "Empty", "")
+        at = self._client.known_coordinator(name)
+        assert at is not None
+        return Found(group, at)
+
+    async def _find(self, group: str) -> Found:
+        return await self._describe(ListedGroup(group_id=group))
+
+    async def _survey(self, *, with_empty: bool) -> list[Found]:
+        listed = sorted(await list_groups(self._client), key=lambda each: each.group_state == "Empty")
+        chosen = [each for each in listed if with_empty or each.group_state != "Empty"][:EXAMINED_MAX]
+        return [found for each in chosen if (found := await self._describe(each)).group.kind]
+
+    async def _readers(self, node: int, topic: str, names: list[str]) -> DescribeReadersResponse:
+        """Send DescribeReaders, which only kbroker supports."""
+        request = DescribeReadersRequest(topic=topic, groups=names)
+        response: DescribeReadersResponse = await self._client.send(request, node)
+        raise_error(response)
+        return response
+
+    async def _is_ending_transaction(self) -> bool:
+        """Return whether a transaction has been committed or aborted, but does not have all its markers yet."""
+        request = ListTransactionsRequest(state_filters=["PrepareCommit", "PrepareAbort"])
+
+        async def has_one(node: int) -> bool:
+            raise_error(response := await self._client.send(request, node))
+            return bool(response.transaction_states)
+
+        try:
+            return any((await self._client.ask_each(list(self._client.brokers), has_one)).values())
+        except (KafkaError, TooOld) as error:
+            if isinstance(error, KafkaError) and error.code.retriable:
+                raise
+            return False  # the cluster does not let this client list transactions
 
     # -- Readiness
 
-    def why_not_ready(self, group: str | None, topic: str, members: int) -> str:
+    async def why_not_ready(self, group: str | None, topic: str, members: int) -> str:
         """Return why a record that is produced now might not reach the group, or "" if the group is ready."""
         if group is None and not self._is_own:
             raise RuntimeError(
@@ -110,22 +149,22 @@ class GroupChecks:
                 "kbroker.testing.Broker for this test."
             )
         if group is None:
-            return self._attempt(lambda: self._why_nobody_fetches(topic, members))
-        return self._attempt(lambda: self._why_not_ready(group, topic, members))
+            return await self._attempt(self._why_nobody_fetches(topic, members))
+        return await self._attempt(self._why_not_ready(group, topic, members))
 
-    def _why_not_ready(self, group: str, topic: str, members: int) -> str:
-        leaders, found = self._client.leaders(topic), self._find(group)
+    async def _why_not_ready(self, group: str, topic: str, members: int) -> str:
+        leaders, found = await self._leaders(topic), await self._find(group)
         if why := _why_unsettled(found.group, members):
-            gone = self._disconnected(found, topic)
+            gone = await self._disconnected(found, topic)
             return f"{why} {_not_closed(group, gone)}" if gone else why
         if unassigned := leaders.keys() - {index for _, _, index in found.readers(topic)}:
             return f"No member of group {group!r} is assigned {_partitions(unassigned)}. {_check_subscription(found)}"
-        if gone := self._disconnected(found, topic):
+        if gone := await self._disconnected(found, topic):
             # In a share group, a partition can have several members.
             served = {tp for each in found.group.members if each not in gone for tp in each.assigned}
             if any((topic, index) not in served for index in leaders):
                 return _not_closed(group, gone)
-        unknown = self._without_offset(found, topic, leaders)
+        unknown = await self._without_offset(found, topic, leaders)
         if not unknown:
             return ""
         if not self._is_own:
@@ -137,43 +176,44 @@ class GroupChecks:
             return f"Share group {group!r} has not fetched {_partitions(unknown)} yet. Check that it polls."
         needed = [each for each in found.readers(topic) if each[2] in unknown]
         # Listing all groups costs more, so look for others with the same client id only once this group seems ready.
-        if late := self._unmatched(topic, unknown, [found], needed):
+        if late := await self._unmatched(topic, unknown, [found], needed):
             return f"Group {group!r} has not fetched {_partitions(late)} since its assignment. Check that it polls."
-        others = [each for each in self._on_topic(topic) if each.group.group_id != group]
+        others = [each for each in await self._on_topic(topic) if each.group.group_id != group]
         others = [each for each in others if not set(needed).isdisjoint(each.readers(topic))]
-        if others and (late := self._unmatched(topic, unknown, [found, *others], needed)):
+        if others and (late := await self._unmatched(topic, unknown, [found, *others], needed)):
             return (
                 f"Group {group!r} has the same client id as group {others[0].group.group_id!r}, and only one of them "
                 f"has fetched {_partitions(late)}. Close unused consumers, or give each consumer its own client id."
             )
         return ""
 
-    def _disconnected(self, found: Found, topic: str) -> list[Member]:
+    async def _disconnected(self, found: Found, topic: str) -> list[Member]:
         """Return the members without a connection to the coordinator. An external cluster does not report them."""
         if not self._is_own or not found.group.members:
             return []
-        states = self._client.readers(found.at, topic, [found.group.group_id]).groups
+        states = (await self._readers(found.at, topic, [found.group.group_id])).groups
         connected = {member_id for each in states for member_id in each.connected_members}
         return [each for each in found.group.members if each.member_id[-NAME_CHARS_MAX:] not in connected]
 
-    def _on_topic(self, topic: str) -> list[Found]:
+    async def _on_topic(self, topic: str) -> list[Found]:
         """Return the groups whose members read the topic with Fetch requests."""
-        active = self._survey(with_empty=False)
+        active = await self._survey(with_empty=False)
         return [each for each in active if each.group.kind != SHARE and each.readers(topic)]
 
-    def _without_offset(self, found: Found, topic: str, leaders: Leaders) -> Leaders:
+    async def _without_offset(self, found: Found, topic: str, leaders: Leaders) -> Leaders:
         """Return the partitions in which `auto.offset.reset` decides the group's position."""
-        positions = self._client.positions(found.at, found.group.group_id)
-        valid = {index: at for index, at in leaders.items() if (topic, index) in positions}
+        valid = await self._operations.positions(found.group.group_id, topic, leaders)
         if found.group.kind != SHARE:
-            starts, ends = (self._client.offsets(topic, valid, when) for when in (EARLIEST, LATEST))
-            valid = {i: at for i, at in valid.items() if starts[i] <= positions[topic, i].offset <= ends[i]}
+            starts, ends = await self._operations.ranges(topic, valid)
+            valid = {i: each for i, each in valid.items() if starts[i] <= each[0] <= ends[i]}
         return {index: at for index, at in leaders.items() if index not in valid}
 
-    def _unmatched(self, topic: str, leaders: Leaders, groups: list[Found], needed: list[Reader]) -> set[int]:
+    async def _unmatched(
+        self, topic: str, leaders: Leaders, groups: list[Found], needed: list[Reader]
+    ) -> set[int]:
         """Return the partitions of `needed` for which some group with that client id lacks a fetch of its own."""
         late = set()
-        fetches = self._fetches(topic, leaders, groups)
+        fetches = await self._fetches(topic, leaders, groups)
         for reader in needed:
             fetched, assigned = fetches.get(reader, ([], []))
             pairs = zip(sorted(fetched), sorted(assigned), strict=False)
@@ -181,15 +221,15 @@ class GroupChecks:
                 late.add(reader[2])
         return late
 
-    def _fetches(
+    async def _fetches(
         self, topic: str, leaders: Leaders, groups: list[Found]
     ) -> dict[Reader, tuple[list[float], list[float]]]:
         """Return the ages of each reader's fetches, and of its assignments in the first group and the connected groups."""
         names = [each.group.group_id for each in groups]
-        before = _groups_in(self._client.readers(at, topic, names) for at in {each.at for each in groups})
+        before = _groups_in([await self._readers(at, topic, names) for at in {each.at for each in groups}])
         found: dict[Reader, tuple[list[float], list[float]]] = {}
         for at in set(leaders.values()):
-            response = self._client.readers(at, topic, names)
+            response = await self._readers(at, topic, names)
             for fetch in response.fetches:
                 if leaders.get(fetch.partition) == at and fetch.client_id != CLIENT_ID:  # not another wait
                     found.setdefault(_reader_of(fetch), ([], []))[0].append(fetch.age_seconds)
@@ -205,10 +245,11 @@ class GroupChecks:
                         )
         return found
 
-    def _why_nobody_fetches(self, topic: str, consumers: int) -> str:
-        leaders = self._client.leaders(topic)
+    async def _why_nobody_fetches(self, topic: str, consumers: int) -> str:
+        leaders = await self._leaders(topic)
         counts = dict.fromkeys(leaders, 0)
-        for reader, (fetched, assigned) in self._fetches(topic, leaders, self._on_topic(topic)).items():
+        fetches = await self._fetches(topic, leaders, await self._on_topic(topic))
+        for reader, (fetched, assigned) in fetches.items():
             counts[reader[2]] += max(len(fetched) - len(assigned), 0)
         late = [index for index, count in counts.items() if count < consumers]
         who = (
@@ -218,90 +259,94 @@ class GroupChecks:
 
     # -- Consumption
 
-    def why_not_consumed(self, group: str, topic: str, ends: list[int]) -> tuple[str, list[int]]:
+    async def why_not_consumed(self, group: str, topic: str, ends: list[int]) -> tuple[str, list[int]]:
         """Return why the group has not consumed the topic up to `ends`, or "" if it has.
 
         Also return `ends` for the next call. An empty list is replaced with the current last stable offsets.
         """
 
-        def check() -> str:
-            leaders = self._client.leaders(topic)
+        async def check() -> str:
+            leaders = await self._leaders(topic)
             if not ends:
-                stable = self._client.offsets(topic, leaders, LATEST, READ_COMMITTED)
-                if stable != self._client.offsets(topic, leaders, LATEST):
+                stable = await self._operations.offsets(topic, leaders, LATEST, READ_COMMITTED)
+                if stable != await self._operations.offsets(topic, leaders, LATEST):
                     # A commit returns before its markers are written, and its records must not be overlooked.
-                    if self._client.is_ending_transaction():
+                    if await self._is_ending_transaction():
                         return "A transaction is still being completed."
-                    stable = self._client.offsets(topic, leaders, LATEST, READ_COMMITTED)
+                    stable = await self._operations.offsets(topic, leaders, LATEST, READ_COMMITTED)
                 ends.extend(stable[index] for index in leaders)
-            return self._why_behind(group, topic, leaders, ends)
+            return await self._why_behind(group, topic, leaders, ends)
 
-        return self._attempt(check), ends
+        return await self._attempt(check()), ends
 
-    def _why_behind(self, group: str, topic: str, leaders: Leaders, ends: list[int]) -> str:
-        positions = self._client.positions(self._client.coordinator(group), group)
-        starts, latest = (self._client.offsets(topic, leaders, when) for when in (EARLIEST, LATEST))
+    async def _why_behind(self, group: str, topic: str, leaders: Leaders, ends: list[int]) -> str:
+        positions = await self._operations.positions(group, topic, leaders)
+        starts, latest = await self._operations.ranges(topic, leaders)
         for index, wanted in zip(leaders, ends, strict=False):
-            position = positions.get((topic, index))
+            position, lag = positions.get(index, (None, None))
             end = min(wanted, latest[index])  # the topic may have been created again during the wait
             if position is None:
                 offset, state = 0, "has committed no offset"
-            elif position.offset > latest[index]:
-                offset, state = 0, f"has the invalid offset {position.offset}, perhaps of a deleted topic,"
-            elif position.lag == 0:
+            elif position > latest[index]:
+                offset, state = 0, f"has the invalid offset {position}, perhaps of a deleted topic,"
+            elif lag == 0:
                 continue
             else:
-                offset, state = position.offset, f"is at offset {position.offset}"
-            if self._client.has_records(topic, index, leaders, max(starts[index], offset), end):
-                return _why_unsettled(self._find(group).group, 1) or (
+                offset, state = position, f"is at offset {position}"
+            if await self._operations.has_records(topic, index, max(starts[index], offset), end):
+                return _why_unsettled((await self._find(group)).group, 1) or (
                     f"Group {group!r} {state} in partition {index}, which ends at {end}. A record counts as consumed "
                     "once its offset is committed, which auto commit does every 5 seconds by default."
                 )
         # If there is nothing to consume, a wrong group id must not pass.
-        if any(name == topic for name, _ in positions) or (found := self._find(group)).readers(topic):
+        if positions or (found := await self._find(group)).readers(topic):
             return ""
         return (
             _why_unsettled(found.group, 1)
             or f"Group {group!r} does not read the topic. {_check_subscription(found)}"
         )
 
-    def commit(self, group: str, topic: str, to: str | list[tuple[int | None, int]], share: bool) -> str:
+    async def commit(
+        self, group: str, topic: str, to: str | list[tuple[int | None, int]], share: bool
+    ) -> str:
         """Set a group's offsets to "earliest", "latest", or (partition, offset) pairs, where None means all partitions.
 
         Return why the offsets cannot be set yet, or "" once they are.
         """
 
-        def attempt() -> str:
-            leaders, found = self._client.leaders(topic), self._find(group)
+        async def attempt() -> str:
+            leaders, found = await self._leaders(topic), await self._find(group)
             if found.group.members:
                 raise RuntimeError(
                     f"Group {group!r} has members. Call `commit_offsets` before the application starts, and close "
                     "the consumers of earlier tests."
                 )
             if isinstance(to, str):
-                wanted = self._client.offsets(topic, leaders, LATEST if to == "latest" else EARLIEST)
+                wanted = await self._operations.offsets(
+                    topic, leaders, LATEST if to == "latest" else EARLIEST
+                )
             else:
                 wanted = {i: offset for index, offset in to for i in (leaders if index is None else [index])}
             if missing := wanted.keys() - leaders.keys():
                 raise KeyError(f"topic {topic!r} has no partition {min(missing)}")
-            write = self._client.set_starts if share or found.group.kind == SHARE else self._client.commit
-            write(found.at, group, topic, wanted)
+            write = share_offsets.set_start_offsets if share or found.group.kind == SHARE else commit
+            await write(self._client, group, {(topic, index): offset for index, offset in wanted.items()})
             return ""
 
-        return self._attempt(attempt, needs_topic=True)
+        return await self._attempt(attempt(), needs_topic=True)
 
     # -- Explanations
 
-    def suggest_group(self, group: str | None, topic: str) -> list[str]:
+    async def suggest_group(self, group: str | None, topic: str) -> list[str]:
         """Return a likely cause if `group` is None or does not exist, and other groups read the topic."""
-        if group is not None and self._client.describe(self._client.coordinator(group), group):
+        if group is not None and (await self._find(group)).group.kind:
             return []
-        names = [each.group.group_id for each in self._survey(with_empty=False) if each.readers(topic)]
+        names = [each.group.group_id for each in await self._survey(with_empty=False) if each.readers(topic)]
         wrong = "The group is `None`" if group is None else f"There is no group {group!r}"
         meant = " or ".join(map(repr, names[:SHOWN_MAX]))
         return [f"{wrong}, but a group reads {topic!r}. Did you mean {meant}?"] if names else []
 
-    def explain(
+    async def explain(
         self, topic: str, produced: tuple[str, int, int] | None, any_topic: bool
     ) -> tuple[list[str], list[str]]:
         """Return the likely causes of a failed wait, and a line for each relevant group.
@@ -312,12 +357,12 @@ class GroupChecks:
         causes: list[str] = []
         lines: list[str] = []
         try:
-            self._explain(topic, produced, any_topic, causes, lines)
-        except (KeyError, KafkaError, OSError) as error:  # keep what was found before the error
+            await self._explain(topic, produced, any_topic, causes, lines)
+        except (KeyError, KafkaError, ClientError) as error:  # keep what was found before the error
             lines.append(f"The groups could not be listed: {error}")
         return causes[:SHOWN_MAX], lines[:SHOWN_MAX]
 
-    def _explain(
+    async def _explain(
         self,
         topic: str,
         produced: tuple[str, int, int] | None,
@@ -328,9 +373,11 @@ class GroupChecks:
         source = produced[0] if produced and any_topic and produced[0] != topic else None
         is_source_read = False
         # Only the first groups are shown, so those that read other topics come last.
-        for found in sorted(self._survey(with_empty=True), key=lambda each: each.distance({topic, source})):
+        for found in sorted(
+            await self._survey(with_empty=True), key=lambda each: each.distance({topic, source})
+        ):
             group, name, assigned = found.group, found.group.group_id, found.topics()
-            topics = assigned | {each for each, _ in self._client.positions(found.at, name)}
+            topics = assigned | {each for each, _, _ in await self._operations.committed(name)}
             # A classic group does not show its topics while it rebalances.
             is_rebalancing = group.group_state not in SETTLED
             is_candidate = self._is_own and bool(group.members) and (any_topic or not assigned)
@@ -347,16 +394,21 @@ class GroupChecks:
                 causes.append(_why_unsettled(group, 1))
             for each in sorted(assigned if any_topic and self._is_own else assigned & {topic, source}):
                 with suppress(KeyError, KafkaError):  # a member may still be assigned a deleted topic
-                    causes += self._late_start(
+                    causes += await self._late_start(
                         found, each, produced if produced and produced[0] == each else None
                     )
-        if produced and source is not None and not is_source_read and source in self._client.topics():
-            causes += self._why_unread(*produced)
+        if (
+            produced
+            and source is not None
+            and not is_source_read
+            and source in await self._operations.topics()
+        ):
+            causes += await self._why_unread(*produced)
 
-    def _why_unread(self, topic: str, partition: int, offset: int) -> list[str]:
+    async def _why_unread(self, topic: str, partition: int, offset: int) -> list[str]:
         """Return the likely cause for a produced record in a topic that no group reads, if there is one."""
-        at = self._client.leaders(topic)[partition]
-        response = self._client.readers(at, topic, []) if self._is_own else DescribeReadersResponse()
+        at = (await self._leaders(topic))[partition]
+        response = await self._readers(at, topic, []) if self._is_own else DescribeReadersResponse()
         if not (fetching := {_reader_of(each) for each in response.fetches if each.partition == partition}):
             return [
                 f"No consumer has joined a group on {topic!r}, where `produce` last wrote. {_CHECK_APPLICATION}"
@@ -364,20 +416,20 @@ class GroupChecks:
         skips = [each for each in response.lookups if _reader_of(each) in fetching and each.offset > offset]
         return [_skipped("A consumer without a group", "the", topic, each) for each in skips[:1]]
 
-    def _late_start(self, found: Found, topic: str, produced: tuple[str, int, int] | None) -> list[str]:
+    async def _late_start(self, found: Found, topic: str, produced: tuple[str, int, int] | None) -> list[str]:
         """Return a sentence if the group seems to have started behind the produced record, or behind any record."""
         name, who = found.group.group_id, f"The consumer of group {found.group.group_id!r}"
         if self._is_own and found.group.kind != SHARE:
-            assigned = self._client.readers(found.at, topic, [name]).groups
+            assigned = (await self._readers(found.at, topic, [name])).groups
             age, readers = max((each.age_seconds for each in assigned), default=0), set(found.readers(topic))
-            for at in set(self._client.leaders(topic).values()):
-                for each in self._client.readers(at, topic, []).lookups:
+            for at in set((await self._leaders(topic)).values()):
+                for each in (await self._readers(at, topic, [])).lookups:
                     is_behind = not produced or (each.partition == produced[1] and each.offset > produced[2])
                     if is_behind and _reader_of(each) in readers and each.age_seconds < age:
                         return [_skipped(who, "the" if produced else "a", topic, each)]
         elif produced:
-            position = self._client.positions(found.at, name).get((topic, produced[1]))
-            if position is None or (found.group.kind == SHARE and position.offset > produced[2]):
+            position = (await self._operations.positions(name, topic, [produced[1]])).get(produced[1])
+            if position is None or (found.group.kind == SHARE and position[0] > produced[2]):
                 return [f"{who} may have started after the record was written. {WAIT_FIRST}"]
         return []
 

@@ -1,4 +1,4 @@
-"""The broker process, which runs all `Broker` and `SchemaRegistry` instances of one test process.
+"""The broker process, which runs all brokers and registries of one test process, and the clients of its clusters.
 
 `main` is the entry point, and `kbroker.testing.process` is the client. The broker process is isolated from the test: it
 is not a child of the test process, and has its own session, working directory and environment. When the test process
@@ -20,12 +20,13 @@ import threading
 import time
 import traceback
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from kbroker.testing.folders import remove_folder
 from kbroker.testing.messages import (
+    CLIENT,
     DONE,
     END_OF_ALL,
     FAILED,
@@ -46,6 +47,7 @@ from kbroker.testing.text import NOT_RUNNING
 
 if TYPE_CHECKING:
     from kbroker.testing.broker_thread import BrokerThread
+    from kbroker.testing.client_thread import ClientThread
     from kbroker.testing.faults.script import Script
     from kbroker.testing.registry_thread import RegistryThread
 
@@ -68,6 +70,11 @@ def main() -> None:
         posix._exit(0)
     _own_surroundings(keep=owner.fd)
     try:
+        if sys.argv[2].startswith("brokers"):
+            import kbroker.testing.broker_thread
+        else:
+            import kbroker.testing.client_thread  # noqa: F401
+
         host = Host()
     except BaseException:  # noqa: BLE001 - the test process reads the traceback and raises an error
         os.write(CONTROL_FD, traceback.format_exc().encode())
@@ -142,12 +149,11 @@ class Host:
     """The server in the broker process. It owns the brokers and registries, by the names that the test process chose."""
 
     def __init__(self) -> None:
-        from kbroker.testing.broker_thread import BrokerThread  # imports about two hundred modules
-
-        self._begin = BrokerThread
         self._control = _socket.socket(fileno=CONTROL_FD)
         self._brokers: dict[str, HostedBroker] = {}
         self._registries: dict[str, RegistryThread] = {}
+        self._clients: ClientThread | None = None
+        self._starting_clients = threading.Lock()
         self._lines = Lines()
         self._ending = threading.Lock()
 
@@ -206,20 +212,23 @@ class Host:
             method, *rest = arguments
             yield getattr(self._registries.setdefault(name, RegistryThread()), method)(*rest), b""
             return
-        broker = self._brokers.setdefault(name, HostedBroker(self._begin))
+        if name == CLIENT:
+            yield from _operate(self._client_thread(), what, arguments, given)
+            return
+        broker = self._brokers.setdefault(name, HostedBroker())
         if what in ACTS:
             getattr(broker, what)(*arguments)
-        elif what == "records":
-            for partition, page in broker.running().records(*arguments):
-                rows, blob = pack_records(page)
-                yield [partition, rows], blob
-        elif what == "append":
-            topic, rows, *placement = arguments
-            yield broker.running().append(topic, unpack_records(rows, given), *placement), b""
         elif what == FAULTS:
             yield None, broker.perform(*arguments)
-        elif what in CALLS:
-            yield getattr(broker.running(), what)(*arguments), b""
+        else:
+            yield from _operate(broker.running(), what, arguments, given)
+
+    def _client_thread(self) -> ClientThread:
+        from kbroker.testing.client_thread import ClientThread
+
+        with self._starting_clients:
+            self._clients = self._clients or ClientThread()
+            return self._clients
 
     def end(self) -> NoReturn:
         """Remove the brokers' temporary folders, and exit without a clean shutdown of the brokers."""
@@ -229,31 +238,29 @@ class Host:
             posix._exit(0)
 
 
-# ACTS are methods of `HostedBroker`. CALLS are methods of `BrokerThread` whose result is sent as one JSON value.
+# The commands that are methods of `HostedBroker`. Other commands for a broker are operations.
 ACTS = frozenset({"start", "cancel_start", "end", "make_script", "drop_script"})
-CALLS = frozenset(
-    {
-        "address",
-        "create_topic",
-        "delete_topics",
-        "topics",
-        "bookmarks",
-        "ends",
-        "committed",
-        "lag",
-        "check_groups",
-        "apply",
-        "configure_group",
-        "create_user",
-    }
-)
+
+
+def _operate(
+    runner: BrokerThread | ClientThread, method: str, arguments: list[Any], given: memoryview
+) -> Iterator[tuple[Any, bytes]]:
+    """Run an operation, and yield the parts of its response. Records travel as bytes."""
+    if method == "append":
+        arguments[-1] = unpack_records(arguments[-1], given)
+    result = runner.perform(method, *arguments)
+    if method != "records":
+        yield result, b""
+        return
+    for partition, page in result:
+        rows, blob = pack_records(page)
+        yield [partition, rows], blob
 
 
 class HostedBroker:
     """The state of one `Broker` in the broker process, which is kept across restarts."""
 
-    def __init__(self, begin: Callable[..., BrokerThread]) -> None:
-        self._begin = begin
+    def __init__(self) -> None:
         self._lock = threading.Lock()  # held while the broker starts or stops
         self._running: BrokerThread | None = None
         self._script: Script | None = None  # the faults of a `FaultyBroker`, kept across restarts
@@ -280,6 +287,8 @@ class HostedBroker:
 
         `start` is the request's id for `cancel_start`. `folder` is a temporary directory to remove at exit, or "".
         """
+        from kbroker.testing.broker_thread import BrokerThread
+
         with self._lock:
             if start in self._cancelled:
                 return
@@ -288,7 +297,7 @@ class HostedBroker:
                 self._end(killed=True)
             if folder:
                 self._folders.add(folder)
-            self._running = self._begin(config, given, self._script)
+            self._running = BrokerThread(config, given, self._script)
             self._start = start
 
     def cancel_start(self, start: str) -> None:

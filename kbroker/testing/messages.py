@@ -10,7 +10,7 @@ import _socket
 from collections.abc import Iterable
 from json import JSONDecoder, JSONEncoder
 from traceback import format_exception
-from typing import Any
+from typing import Any, TypedDict
 
 from kbroker.errors import DiskFailed, ErrorCode, KafkaError, StartError, StartOption
 from kbroker.protocol.record import Record
@@ -26,6 +26,8 @@ LINES, END_OF_ALL = "lines", "end of all"
 FAULTS = "faults"
 # The arguments of this command are the name of a `RegistryThread` method, followed by that method's arguments.
 REGISTRY = "registry"
+# The broker name for an operation on a `Cluster` or an `ExternalBroker`. The first argument is then its `Target`.
+CLIENT = "client"
 # A response is a series of [kind, value, log lines] messages: any number of PART messages, then DONE or FAILED.
 PART, DONE, FAILED = 0, 1, 2
 # The byte sent with a new connection: OWNER from the test process itself, or OTHER from a forked child.
@@ -33,6 +35,24 @@ OWNER, OTHER = b"o", b"c"
 # The broker process sends this byte once it accepts connections. Python's own stderr output may precede it.
 READY = b"\0"
 Line = tuple[str, int, float, str]  # a log line: logger name, level, time and text
+
+# The brokers that a client connects to. An external cluster has "bootstrap", a list of (host, port) pairs. A `Cluster`
+# has "brokers", which pairs each id with its address, or with None if the broker does not serve, and "login".
+Target = dict[str, Any]
+NOW = -1  # a placeholder timestamp that is replaced with the current time when the record is sent
+Stored = tuple[
+    int, list[tuple[int, int]]
+]  # the result of an append: the partition, and each offset and timestamp
+Page = tuple[int, list[Record]]  # a partition, and some of its records
+
+
+class View(TypedDict):
+    """The metadata of a `Cluster`, as one broker reports it."""
+
+    brokers: list[int]
+    controller: int
+    topics: list[list[tuple[int, list[int]]]]  # the leader and the replicas of each partition
+
 
 _encode = JSONEncoder(separators=(",", ":")).encode
 _decode = JSONDecoder().decode
@@ -130,6 +150,8 @@ def pack_error(error: BaseException) -> list[Any]:
             return [name, *(map(str, error.args) if type(error) is kind else [str(error)])]
     if isinstance(error, OSError) and error.errno is not None:
         return ["OSError", error.errno, error.strerror, error.filename and str(error.filename)]
+    if isinstance(error, ConnectionError):
+        return ["ConnectionError", str(error)]
     # Any other error is a bug in kbroker, so send the traceback too.
     return ["", f"{type(error).__name__}: {error}", "".join(format_exception(error))]
 
@@ -143,6 +165,8 @@ def unpack_error(told: list[Any]) -> Exception:
         return StartError(arguments[0], StartOption(arguments[1]), arguments[2])
     if kind == "OSError":
         return OSError(*arguments)
+    if kind == "ConnectionError":
+        return ConnectionError(*arguments)
     if kind:
         return _KINDS[kind](*arguments)
     broken = RuntimeError(arguments[0])

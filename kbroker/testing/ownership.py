@@ -37,7 +37,7 @@ class Ownership:
 
     def __init__(self) -> None:
         # The id of each created topic, or None until the id is known. `reset` deletes these topics.
-        self.topics: dict[str, bytes | None] = {}
+        self.topics: dict[str, str | None] = {}
         self.left_behind: list[str] = []  # a line for each created ACL, quota and user
         self.declared_topics: set[str] = set()  # the topics in all applied files, whoever created them
         self.kept_topics: set[str] = set()  # the topics that `reset` kept because the run did not create them
@@ -63,7 +63,7 @@ class Ownership:
         """Disown the topics for which `is_kept` is false, because another client may recreate a deleted topic."""
         self.topics = {name: topic_id for name, topic_id in self.topics.items() if is_kept(name)}
 
-    def compare_topic(self, name: str, topic_id: bytes | None) -> None:
+    def compare_topic(self, name: str, topic_id: str | None) -> None:
         """Record an owned topic's id when it is first seen. Disown the topic if it later has another id or no id."""
         if self.topics[name] is None:
             self.topics[name] = topic_id

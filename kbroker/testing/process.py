@@ -77,13 +77,13 @@ class BrokerProcess:
     Threads and forked children can share the handle, because concurrent requests use separate connections.
     """
 
-    def __init__(self) -> None:
-        """Start the process."""
+    def __init__(self, *, preloads_broker: bool = True) -> None:
+        """Start the process. Without `preloads_broker`, it imports the broker's modules only if a broker is started."""
         self.owner = posix.getpid()
         self.ended = False
         # Idle connections, by the pid of the process that opened them.
         self._idle: dict[int, list[_socket.socket]] = {}
-        self._control, self.pid = _start()
+        self._control, self.pid = _start(preloads_broker)
 
     def ask(
         self,
@@ -208,13 +208,13 @@ def _is_lost(error: BaseException) -> bool:
     return isinstance(error, OSError) and error.errno in (errno.EBADF, errno.ENOTSOCK)
 
 
-def _start() -> tuple[_socket.socket, int]:
+def _start(preloads_broker: bool) -> tuple[_socket.socket, int]:
     """Start the broker process and wait until it is ready. Return the control socket and the process's pid."""
     ours, theirs = _socket.socketpair()
     try:
         theirs.settimeout(None)
         ours.settimeout(CALL_SECONDS_MAX)
-        launcher = _spawn(_above_standard(theirs.detach()))
+        launcher = _spawn(_above_standard(theirs.detach()), preloads_broker)
         try:
             posix.waitpid(launcher, 0)
         except ChildProcessError:
@@ -225,17 +225,18 @@ def _start() -> tuple[_socket.socket, int]:
         raise
 
 
-def _spawn(fd: int) -> int:
+def _spawn(fd: int, preloads_broker: bool) -> int:
     # Skip `site`, because it takes as long as the interpreter's own startup, and runs hooks such as coverage's.
     options = ["-I", "-S"]
     if sys.dont_write_bytecode:
         options.append("-B")
     if sys.pycache_prefix:
         options += ["-X", f"pycache_prefix={sys.pycache_prefix}"]
+    role = "brokers" if preloads_broker else "clients"
     try:
         return posix.posix_spawn(
             _PYTHON,
-            [_PYTHON, *options, "-c", _CODE, str(posix.getpid()), "brokers of that process"],
+            [_PYTHON, *options, "-c", _CODE, str(posix.getpid()), f"{role} of that process"],
             posix.environ,  # the environment at interpreter startup
             file_actions=[
                 (posix.POSIX_SPAWN_OPEN, 1, "/dev/null", posix.O_WRONLY, 0),
@@ -302,23 +303,29 @@ class _Slot:
         self.process: BrokerProcess | None = None
 
 
-# The `BrokerProcess` that hosts the test brokers, by the pid of its owner. A forked child can use its parent's brokers, but
-# gets its own `BrokerProcess` for the brokers that it starts.
-_slots: dict[int, _Slot] = {}
+# The `BrokerProcess` that hosts the test brokers, by the pid of its owner and by network namespace. A forked child can use
+# its parent's brokers, but gets its own `BrokerProcess` for the brokers that it starts. So does a thread in another
+# network namespace, where the same addresses lead elsewhere.
+_slots: dict[tuple[int, int], _Slot] = {}
 
 
-def own_process() -> BrokerProcess:
+def _slot_key() -> tuple[int, int]:
+    path = "/proc/thread-self/ns/net"
+    return posix.getpid(), posix.stat(path).st_ino if posix.access(path, posix.F_OK) else 0
+
+
+def own_process(*, preloads_broker: bool = True) -> BrokerProcess:
     """Return this process's broker process. Start a new one if there is none yet, or if the previous one has exited."""
-    slot = _slots.setdefault(posix.getpid(), _Slot())
+    slot = _slots.setdefault(_slot_key(), _Slot())
     with slot.lock:
         if slot.process is None or slot.process.ended:
-            slot.process = BrokerProcess()
+            slot.process = BrokerProcess(preloads_broker=preloads_broker)
         return slot.process
 
 
 def hand_over_lines() -> None:
     """Fetch the buffered log lines from the broker process, and pass them to `logging`."""
-    slot = _slots.get(posix.getpid())
+    slot = _slots.get(_slot_key())
     if slot is not None and slot.process is not None and not slot.process.ended:
         try:
             slot.process.ask(LINES, "")

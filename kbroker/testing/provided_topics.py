@@ -9,15 +9,14 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from kbroker.errors import ErrorCode, KafkaError
 from kbroker.testing.record import Record
 
-# A partition count that selects the broker's `num.partitions`, as for an automatically created topic (KIP-464).
+# A partition count or replication factor that selects the broker's default (KIP-464).
 AS_CONFIGURED = -1
 
 
 class Host(Protocol):
-    """A `Broker` or a `Cluster`."""
+    """A test broker."""
 
     def create_topic(self, name: str, partitions: int) -> str: ...
 
@@ -44,16 +43,6 @@ class ProvidedTopics:
         if name not in host.topics():
             host.create_topic(name, AS_CONFIGURED)
             self._names.add(name)
-
-    def create_if_expected(self, host: Host, name: str) -> None:
-        """Create the topic if the fixture only reserved its name in `expected`, and no client has created it yet."""
-        if name in self.expected:
-            self.expected.remove(name)
-            try:
-                host.create_topic(name, AS_CONFIGURED)
-            except KafkaError as error:
-                if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
-                    raise
 
     def make_way(self, host: Host, name: str) -> None:
         """Prepare for the test to create this topic itself, by deleting the fixture's topic if it is still empty."""

@@ -69,7 +69,7 @@ class SchemaRegistry:
 
             self._here = RegistryThread()
         servers = self._kafka if isinstance(self._kafka, str) else self._kafka.bootstrap_servers
-        self._port = self._ask("start", servers, self._port, self.topic, _login_for(self._kafka))
+        self._port = self._ask("start", servers, self._port, self.topic, login_for(self._kafka))
         self._owner = posix.getpid()
         _running[self] = servers
         return self
@@ -121,7 +121,7 @@ class SchemaRegistry:
         self.stop()
 
 
-def _login_for(kafka: Any) -> list[str] | None:
+def login_for(kafka: Any) -> list[str] | None:
     """Return the CA file, SASL mechanism, user and password for a secured broker or cluster, and otherwise None."""
     if not getattr(kafka, "secure", False):
         return None

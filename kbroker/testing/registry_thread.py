@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -77,15 +78,13 @@ class RegistryThread:
 
     def reset(self) -> None:
         """Delete all subjects, configs and modes."""
-        assert self._running is not None
-        store = self._running.store
 
-        async def delete() -> None:
-            await store.catch_up()
-            await store.write(delete_everything)
+        async def delete(running: _Running) -> None:
+            await running.store.catch_up()
+            await running.store.write(delete_everything)
 
         try:
-            asyncio.run_coroutine_threadsafe(delete(), self._running.loop).result(CALL_SECONDS_MAX)
+            self._call(delete)
         except Refusal as refusal:
             raise RuntimeError(refusal.message) from None
 
@@ -93,27 +92,28 @@ class RegistryThread:
         """Run the method "encode" or "decode" of `RegistryCodecs`, and return its result."""
         from kbroker.testing.registry_codecs import RegistryCodecs
 
-        assert self._running is not None
-        port = self._running.port
-
-        async def use() -> Any:
-            self._codecs = self._codecs or RegistryCodecs(f"http://{LOOPBACK}:{port}")
+        async def use(running: _Running) -> Any:
+            self._codecs = self._codecs or RegistryCodecs(f"http://{LOOPBACK}:{running.port}")
             return await getattr(self._codecs, method)(*arguments)
 
         try:
-            return asyncio.run_coroutine_threadsafe(use(), self._running.loop).result(CALL_SECONDS_MAX)
+            return self._call(use)
         except TimeoutError:
             raise TimeoutError(f"could not {method} the records within {CALL_SECONDS_MAX:.0f} s") from None
 
     def expect_deletion(self) -> None:
         """Make the registry discard its schemas when its topic is deleted, instead of writing them back."""
+
+        async def tell(running: _Running) -> None:
+            running.store.expect_deletion()
+
+        self._call(tell)
+
+    def _call(self, work: Callable[[_Running], Coroutine[Any, Any, Any]]) -> Any:
         assert self._running is not None
-        store = self._running.store
-
-        async def tell() -> None:
-            store.expect_deletion()
-
-        asyncio.run_coroutine_threadsafe(tell(), self._running.loop).result(CALL_SECONDS_MAX)
+        return asyncio.run_coroutine_threadsafe(work(self._running), self._running.loop).result(
+            CALL_SECONDS_MAX
+        )
 
 
 async def _serve(settings: ClientSettings, port: int, topic: str, started: Future[_Running]) -> None:

@@ -1,24 +1,43 @@
-"""`RemoteBroker`: a proxy in the test process for a `BrokerThread` that runs in the broker process."""
+"""The test process's proxies for what runs in the broker process: `RemoteBroker` and `RemoteClient`."""
 
 from __future__ import annotations
 
 import posix
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import cache
 from itertools import count
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kbroker.errors import DiskFailed
-from kbroker.protocol.record import Record
-from kbroker.testing.contents import Stored
-from kbroker.testing.isolation import Bookmark
-from kbroker.testing.messages import pack_records, unpack_records
-from kbroker.testing.process import BrokerProcess, Gone
+from kbroker.testing.messages import CLIENT, Page, Target, pack_records, unpack_records
+from kbroker.testing.process import BrokerProcess, Gone, can_start, own_process
+
+if TYPE_CHECKING:
+    from kbroker.testing.client_thread import ClientThread
 
 _starts = count(1)
 
 
+def _perform(process: BrokerProcess, name: str, method: str, *arguments: Any) -> Any:
+    """Run an operation in the broker process. Records travel as bytes, and those to append are the last argument."""
+    if method == "append":
+        rows, blob = pack_records(arguments[-1])
+        return process.ask(method, name, *arguments[:-1], rows, blob=blob)
+    if method != "records":
+        return process.ask(method, name, *arguments)
+    pages: list[Page] = []
+    process.ask(
+        method,
+        name,
+        *arguments,
+        part=lambda page, blob: pages.append((page[0], unpack_records(page[1], blob))),
+    )
+    return pages
+
+
 class RemoteBroker:
-    """A proxy for a running broker in the separate broker process. `name` identifies the broker in that process."""
+    """A proxy for a `BrokerThread`. `name` identifies the broker in the broker process."""
 
     def __init__(
         self, process: BrokerProcess, name: str, config: Mapping[str, str], given: Iterable[str], folder: str
@@ -57,80 +76,45 @@ class RemoteBroker:
         at, port = self._process.ask("address", self._name)
         return at, port
 
-    def create_topic(self, name: str, partitions: int, config: Mapping[str, str]) -> None:
-        """Create a topic. Raises KafkaError if the broker rejects the request."""
-        self._process.ask("create_topic", self._name, name, partitions, dict(config))
+    def perform(self, method: str, *arguments: Any) -> Any:
+        """Run an operation, as `BrokerThread.perform` does."""
+        return _perform(self._process, self._name, method, *arguments)
 
-    def delete_topics(self, names: list[str] | None) -> None:
-        """Delete the named topics. If `names` is None, delete all topics, including the internal ones."""
-        self._process.ask("delete_topics", self._name, names)
 
-    def topics(self) -> list[str]:
-        """Return the names of all topics but the internal ones."""
-        found: list[str] = self._process.ask("topics", self._name)
-        return found
+class RemoteClient:
+    """A proxy for the `ClientThread`, through which a `Cluster` or an `ExternalBroker` reaches its brokers."""
 
-    def records(
-        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
-    ) -> list[tuple[int, list[Record]]]:
-        """Return the records visible to consumers, as (partition, records) chunks.
+    def __init__(self) -> None:
+        self._process: BrokerProcess | None = None
+        self._target: Target | None = None  # that of the last operation, until its connections are closed
 
-        Raises KeyError if the topic or partition does not exist.
-        """
-        pages: list[tuple[int, list[Record]]] = []
-        self._process.ask(
-            "records",
-            self._name,
-            topic,
-            partition,
-            isolation,
-            since,
-            part=lambda page, blob: pages.append((page[0], unpack_records(page[1], blob))),
-        )
-        return pages
+    def perform(self, target: Target, method: str, *arguments: Any) -> Any:
+        """Run an operation. If the target differs from the last one, close the connections to the last one first."""
+        if target != self._target:
+            self.close()
+        self._target = target
+        if not can_start():
+            return _thread_of(posix.getpid()).perform(method, target, *arguments)
+        if self._process is None or self._process.ended:
+            self._process = own_process(preloads_broker=False)
+        try:
+            return _perform(self._process, CLIENT, method, target, *arguments)
+        except Gone:
+            raise ConnectionError("The broker process, which has the connections, was killed.") from None
 
-    def bookmarks(self, topics: list[str]) -> dict[str, Bookmark]:
-        """Return the id and the end offsets of each of these topics that exists."""
-        found: dict[str, Bookmark] = self._process.ask("bookmarks", self._name, topics)
-        return found
+    def close(self) -> None:
+        """Close the connections. The next operation opens new ones."""
+        target, self._target = self._target, None
+        if target is not None and self._process is not None:
+            with suppress(Gone):
+                self._process.ask("close", CLIENT, target)
+        elif target is not None and not can_start():
+            _thread_of(posix.getpid()).perform("close", target)
 
-    def ends(self, topic: str, partition: int | None, isolation: str) -> Bookmark:
-        """Return the offsets at which `records` would stop now. They are 0 for the partitions that it would skip."""
-        found: Bookmark = self._process.ask("ends", self._name, topic, partition, isolation)
-        return found
 
-    def append(
-        self, topic: str, records: Iterable[Record], partition: int | None, partitioner: str
-    ) -> Stored:
-        """Produce records that share one key. Raises KeyError if the topic or partition does not exist."""
-        rows, blob = pack_records(records)
-        stored: Stored = self._process.ask(
-            "append", self._name, topic, rows, partition, partitioner, blob=blob
-        )
-        return stored
+@cache
+def _thread_of(pid: int) -> ClientThread:
+    """Return the thread for a process that cannot start a broker process. A forked child needs its own thread."""
+    from kbroker.testing.client_thread import ClientThread
 
-    def committed(self, group: str) -> list[tuple[str, int, int]]:
-        """Return a group's committed offsets as (topic, partition, offset) tuples."""
-        found: list[tuple[str, int, int]] = self._process.ask("committed", self._name, group)
-        return found
-
-    def lag(self, group: str, topic: str, partition: int | None) -> int:
-        """Return a group's lag in a topic, or in one partition."""
-        found: int = self._process.ask("lag", self._name, group, topic, partition)
-        return found
-
-    def check_groups(self, method: str, *arguments: Any) -> Any:
-        """Call a method of `GroupChecks`."""
-        return self._process.ask("check_groups", self._name, method, *arguments)
-
-    def apply(self, paths: list[str], registry_url: str | None, environment: dict[str, str]) -> None:
-        """Apply the `kbroker apply` files at `paths`. `registry_url` is the schema registry for their schemas."""
-        self._process.ask("apply", self._name, paths, registry_url, environment)
-
-    def create_user(self, name: str, password: str, acls: list[dict[str, Any]]) -> None:
-        """Create a SCRAM user with its ACLs."""
-        self._process.ask("create_user", self._name, name, password, acls)
-
-    def configure_group(self, group: str, config: dict[str, str | None]) -> None:
-        """Set or unset configs of a group."""
-        self._process.ask("configure_group", self._name, group, config)
+    return ClientThread()

@@ -1,28 +1,21 @@
-"""Converts config names and values to Kafka's format, and error codes to exceptions. This module does no I/O."""
+"""Converts config names and values to Kafka's format."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
-
-from kbroker.errors import ErrorCode, KafkaError
 
 NOT_RUNNING = "the broker is not running: start it, or use it in a with block"
 CLIENT_ID = "kbroker.testing"  # of the requests that the test brokers' own methods send
 
-# Errors from a broker that is not the partition's leader. Metadata can list a new leader before that broker knows it
-# leads, or still list the old leader.
-NOT_THERE = frozenset(
-    {
-        ErrorCode.NOT_LEADER_OR_FOLLOWER,
-        ErrorCode.LEADER_NOT_AVAILABLE,
-        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-    }
-)
-# Retriable errors. A new leader returns OFFSET_NOT_AVAILABLE until its high watermark has caught up (KIP-207).
-PASSING = NOT_THERE | {ErrorCode.OFFSET_NOT_AVAILABLE}
-NO_COORDINATOR_YET = frozenset(
-    {ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
-)
+
+def broker_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options with dotted names. Raises ValueError for `log.dirs` and `log.dir`."""
+    named = {config_name(name): value for name, value in options.items()}
+    for name in ("log.dirs", "log.dir"):
+        if name in named:
+            raise ValueError(f"{name} cannot be set here. Use data_dir={str(named[name])!r} instead.")
+    return named
 
 
 def config_name(name: str) -> str:
@@ -40,11 +33,6 @@ def config_text(value: Any) -> str:
     return ",".join(map(str, value)) if isinstance(value, list | tuple | set | frozenset) else str(value)
 
 
-def raise_if_refused(result: Any) -> None:
-    """Raise KafkaError for a result with an error code."""
-    if result.error_code:
-        try:
-            code = ErrorCode(result.error_code)
-        except ValueError:
-            code = ErrorCode.UNKNOWN_SERVER_ERROR  # the code is from a newer Kafka version
-        raise KafkaError(code, getattr(result, "error_message", None))
+def config_texts(config: Mapping[str, Any] | None) -> dict[str, str]:
+    """Format each value of a topic's configs or a broker's options."""
+    return {name: config_text(value) for name, value in (config or {}).items()}

@@ -22,7 +22,6 @@ from typing import Any
 from kbroker.client.admin import acls, users
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
-from kbroker.config.client_files import ClientAccess
 from kbroker.protocol.messages.security import DescribeUserScramCredentialsRequest, UserName
 from kbroker.provisioning.changes import Change, Step
 from kbroker.provisioning.definitions import Definitions, WrongDefinition
@@ -30,27 +29,24 @@ from kbroker.provisioning.files import Files, Source
 from kbroker.provisioning.provisioner import PAUSE_SECONDS, SETTLE_SECONDS
 from kbroker.provisioning.reading import read_cluster
 from kbroker.security.acls import WILDCARD, Permission
-from kbroker.testing.applying import Ask, cluster_at, run_in_thread
+from kbroker.testing.applying import run_in_thread
 from kbroker.testing.ownership import Existing, Ownership
 
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 
 
 def create_user(
-    servers: str,
+    cluster: Cluster,
     name: str,
     password: str,
     entries: Sequence[Mapping[str, Any]],
-    inside: Ask | None = None,
     *,
-    access: ClientAccess | None = None,
     brokers: Collection[int] | None = None,
     created: Ownership | None = None,
 ) -> None:
-    """Create a SCRAM user with the ACLs in `entries`, and wait until the brokers know the user.
+    """Create a SCRAM user with the ACLs in `entries`, and wait until the brokers know it. `cluster` is a new client.
 
     `brokers` has the ids of the brokers to wait for, by default all. The new user and ACLs are recorded in `created`.
-    `servers`, `inside` and `access` are as for `apply_file`.
     """
     wanted = _definitions(name, entries)
     if users.new_password_in(password.encode()) != password:
@@ -61,7 +57,7 @@ def create_user(
             created.add(changes, Existing((), {}, ()))
 
     async def run() -> None:
-        async with cluster_at(servers, inside, access) as cluster:
+        async with cluster:
             state = await read_cluster(cluster, ["users", "acls"])
             if state.lacks_authorizer:
                 raise RuntimeError(
@@ -73,12 +69,12 @@ def create_user(
             set_password = partial(
                 users.set_password, cluster, name, password=password, iterations=users.ITERATIONS_MIN
             )
-            await cluster.retry(partial(set_password, MECHANISMS[0]))
+            await set_password(MECHANISMS[0])
             record([Change(Step.CREATE_USER, wanted.users[0])])
             if new := [acl for acl in wanted.acls if acl not in state.definitions.acls]:
                 await acls.create(cluster, new)
                 record([Change(Step[Permission(acl.permission).name], acl) for acl in new])
-            await cluster.retry(partial(set_password, MECHANISMS[1]))
+            await set_password(MECHANISMS[1])
             for node_id in list(cluster.brokers) if brokers is None else brokers:
                 await _wait_until_known(cluster, node_id, name)
 
@@ -103,7 +99,7 @@ def _definitions(name: str, entries: Sequence[Mapping[str, Any]]) -> Definitions
 async def _wait_until_known(cluster: Cluster, node_id: int, name: str) -> None:
     request = DescribeUserScramCredentialsRequest(users=[UserName(name=name)])
     for _ in range(round(SETTLE_SECONDS / PAUSE_SECONDS)):
-        response = await (await cluster.broker(node_id)).ask(request)
+        response = await cluster.send(request, node_id)
         if any(len(each.credential_infos) == len(MECHANISMS) for each in response.results):
             return
         await asyncio.sleep(PAUSE_SECONDS)

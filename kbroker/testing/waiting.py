@@ -15,6 +15,8 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, TypeVar, cast
 
+from kbroker.testing.messages import CALL_SECONDS_MAX
+
 __tracebackhide__ = True
 
 T = TypeVar("T")
@@ -30,8 +32,8 @@ _cancellation: ContextVar[_thread.LockType] = ContextVar("cancellation")
 _created: deque[tuple[str, Coroutine[Any, Any, Any]]] = deque(maxlen=100)
 
 
-def poll(is_done: Callable[[], bool], timeout: float, pause_max: float) -> bool:
-    """Call `is_done` until it returns True or `timeout` seconds have passed. Return its last result.
+def poll(look: Callable[[], T], timeout: float, pause_max: float) -> T:
+    """Call `look` until its result is true or `timeout` seconds have passed. Return its last result.
 
     The pause between two calls grows from `PAUSE_SECONDS` to `pause_max`.
     """
@@ -40,13 +42,11 @@ def poll(is_done: Callable[[], bool], timeout: float, pause_max: float) -> bool:
     deadline = posix.times().elapsed + timeout
     cancellation = _cancellation.get(None) or _held_lock()
     pause = PAUSE_SECONDS
-    while not is_done():
-        if posix.times().elapsed >= deadline:
-            return False
+    while not (found := look()) and posix.times().elapsed < deadline:
         if cancellation.acquire(timeout=pause):
             raise InterruptedError("The wait was cancelled.")
         pause = min(2 * pause, pause_max)
-    return True
+    return found
 
 
 def poll_reason(why_not: Callable[[], str], timeout: float, pause_max: float) -> str:
@@ -60,6 +60,13 @@ def poll_reason(why_not: Callable[[], str], timeout: float, pause_max: float) ->
 
     poll(is_done, timeout, pause_max)
     return why
+
+
+def wait_until(look: Callable[[], T | None], failure: str, pause_max: float) -> T:
+    """Return the first true result of `look`. After the time limit of a call, raise TimeoutError with `failure`."""
+    if not (found := poll(look, CALL_SECONDS_MAX, pause_max)):
+        raise TimeoutError(f"{failure} after {CALL_SECONDS_MAX:.0f} s")
+    return found
 
 
 def _held_lock() -> _thread.LockType:

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractContextManager, suppress
+from contextlib import suppress
 from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar
 
 from kbroker.errors import KafkaError
 from kbroker.testing.isolation import Bookmark, Isolation
-from kbroker.testing.record import Record
+from kbroker.testing.record import Record, in_partition
 
 # Makes pytest report an invalid argument or a timeout at the test's own line.
 __tracebackhide__ = True
@@ -52,26 +52,30 @@ class Waits(ABC):
     # The test that last called `produce`, and the topic, partition and offset of its record, for timeout messages.
     _produced: tuple[str, tuple[str, int, int]] | None = None
 
-    @abstractmethod
-    def topics(self) -> list[str]: ...
+    def topics(self) -> list[str]:
+        """Return the sorted names of all topics, except internal topics such as `__consumer_offsets`."""
+        return list(self._perform("topics"))
 
     @abstractmethod
-    def _records(
-        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
-    ) -> list[Record]: ...
+    def _perform(self, method: str, *arguments: Any) -> Any:
+        """Run a method of `Operations` on the brokers, and return its result."""
 
     @abstractmethod
     def _decoded(self, topic: str, records: list[Record]) -> list[Record]: ...
 
     @abstractmethod
-    def _end_offsets(
-        self, topic: str, partition: int | None, isolation: str
-    ) -> AbstractContextManager[Callable[[], Bookmark]]:
-        """Provide a cheap function that returns where `_records` would stop now, or raises KeyError as it would."""
+    def _expect_use(self, topic: str) -> None:
+        """Create the topic now if it is the `kafka_topic` fixture's, and does not exist yet."""
 
-    @abstractmethod
-    def _group_checks(self, topic: str | None = None) -> AbstractContextManager[Callable[..., Any]]:
-        """Provide `GroupChecks.call` for this broker. If `topic` is the `kafka_topic` fixture's, create it first."""
+    def _records(
+        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
+    ) -> list[Record]:
+        pages = self._perform("records", topic, partition, isolation, since)
+        return [record for index, page in pages for record in in_partition(index, page)]
+
+    def _check(self, method: str, *arguments: Any) -> Any:
+        """Run a method of `GroupChecks`."""
+        return self._perform("check_groups", method, *arguments)
 
     def _note_produced(self, topic: str, partition: int, offset: int) -> None:
         self._produced = _current_test(), (topic, partition, offset)
@@ -109,8 +113,8 @@ class Waits(ABC):
         check_number("count", count)
         since = self._isolation.bookmark_of(topic) if self._isolation else None
         records = RecordCount(partial(self._records, topic, partition, isolation), since, count)
-        with self._end_offsets(topic, partition, isolation) as read_ends:
-            is_done = poll(partial(records.has_enough, read_ends), timeout, self._pause_seconds_max)
+        read_ends = partial(self._perform, "ends", topic, partition, isolation)
+        is_done = poll(partial(records.has_enough, read_ends), timeout, self._pause_seconds_max)
         if is_done or records.read_if_outdated():
             return self._decoded(topic, records.found) if decode else records.found
         place = repr(topic) if partition is None else f"partition {partition} of {topic!r}"
@@ -147,13 +151,9 @@ class Waits(ABC):
 
         check_names(topic=topic, **({} if group is None else {"group": group}))
         check_number("members", members)
-        with self._group_checks(topic) as check:
-            why = poll_reason(
-                lambda: check("why_not_ready", group, topic, max(members, 1)),
-                timeout,
-                self._pause_seconds_max,
-            )
-        if why:
+        self._expect_use(topic)
+        why_not = partial(self._check, "why_not_ready", group, topic, max(members, 1))
+        if why := poll_reason(why_not, timeout, self._pause_seconds_max):
             waited = f"waited {timeout:g} s for a consumer of {topic!r}: {why}"
             raise self._timed_out("wait_for_consumer", waited, topic, group)
 
@@ -175,12 +175,11 @@ class Waits(ABC):
 
         def why_not() -> str:
             nonlocal ends
-            why, ends = check("why_not_consumed", group, topic, ends)
+            why, ends = self._check("why_not_consumed", group, topic, ends)
             return str(why)
 
-        with self._group_checks(topic) as check:
-            why = poll_reason(why_not, timeout, self._pause_seconds_max)
-        if why:
+        self._expect_use(topic)
+        if why := poll_reason(why_not, timeout, self._pause_seconds_max):
             waited = f"waited {timeout:g} s for {topic!r} to be consumed: {why}"
             raise self._timed_out("wait_until_consumed", waited, topic, group)
 
@@ -194,10 +193,9 @@ class Waits(ABC):
 
         produced = self._produced[1] if self._produced and self._produced[0] == _current_test() else None
         try:
-            with self._group_checks() as check:
-                causes, groups = check("explain", topic, produced, method == "wait_for_records")
-                if method != "wait_for_records":
-                    causes = [*check("suggest_group", group, topic), *causes]
+            causes, groups = self._check("explain", topic, produced, method == "wait_for_records")
+            if method != "wait_for_records":
+                causes = [*self._check("suggest_group", group, topic), *causes]
         except Exception as error:  # noqa: BLE001 - the wait's own error matters more
             causes, groups = [], [f"The groups could not be listed: {error}"]
         if running_library() or is_awaited():

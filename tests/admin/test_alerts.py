@@ -32,7 +32,7 @@ from tests.support.broker_process import BrokerProcess
 from tests.support.inside import Broker, demote
 from tests.support.peers import Endpoint
 from tests.support.prometheus import RULES, scraping
-from tests.support.raw_client import RawClient, produce_request
+from tests.support.raw_client import RawClient, fetch_request, produce_request
 from tests.support.raw_share import REJECT, TAKES_LETTERS, Queue, letters_to
 from tests.support.routing import coordinator_of, until_coordinated
 from tests.support.tiered_broker import TIERED, block_points, lose, offload, tiering_options
@@ -195,7 +195,8 @@ def test_a_damaged_log_raises_an_alert_that_ends_with_its_topic(watched):
     produce(client, "orders")  # all are below the high watermark now
     overwrite_first_segment(broker, 0)
 
-    assert 0 != fetch(client, "orders")
+    [fetched] = client.ask(fetch_request("orders", 0), 12).responses[0].partitions
+    assert (0, b"", 202) == (fetched.error_code, bytes(fetched.records), fetched.high_watermark)
     assert "1 of its partitions" in prometheus.fired("KbrokerLogDamaged")
     broker.delete_topic("orders")
     assert prometheus.wait_for("kbroker_damaged_partitions == 0")
@@ -558,6 +559,18 @@ def test_a_demoted_broker_is_named_with_the_evidence_by_an_alert_and_by_the_stat
     status = CliRunner().invoke(main, ["cluster", "status", "-b", broker.bootstrap_servers])
     assert 0 == status.exit_code
     assert "\tits flushes were slow\n" in status.stdout
+
+
+def test_records_that_a_config_has_deleted_raise_an_alert(watched):
+    broker, client, prometheus = watched(
+        {"kbroker.trash.keep.ms": 3_600_000, "log.retention.check.interval.ms": 100}
+    )
+    produce(client, "orders", build_batch([record(b"value", timestamp=int(time.time() * 1000))]))
+
+    changing = ["topic", "alter", "orders", "-c", "retention.ms=1", "--yes", "-b", broker.bootstrap_servers]
+    assert 0 == CliRunner().invoke(main, changing).exit_code
+
+    assert "(topics: 1)" in prometheus.fired("KbrokerConfigDeletedRecords")
 
 
 def test_more_partitions_than_the_limit_of_series_raise_an_alert(watched):

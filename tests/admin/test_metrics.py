@@ -145,6 +145,38 @@ def test_a_deleted_topic_and_an_unknown_one_have_no_series(broker, client, port)
     assert [] == [key for key in scrape(port) if "orders" in key]
 
 
+@pytest.mark.slow
+def test_the_trash_has_a_size_and_counts_as_free_space(broker, client, port, monkeypatch):
+    monkeypatch.setattr(broker.call(lambda node: node.directory), "disk", HalfFull(broker))
+    client.create("orders", kbroker_trash_keep_ms="60000")
+    produce(client, "orders", build_batch([record(bytes(500_000))]))
+    assert 0 == scrape(port)["trash_bytes",]
+
+    broker.delete_topic("orders")
+
+    values = eventually(lambda: scrape(port), such_that=lambda values: values["trash_bytes",])
+    assert 500_000 < values["trash_bytes",] < 600_000
+    assert HalfFull.FREE_BYTES + values["trash_bytes",] == values["log_dir_free_bytes",]
+
+
+class HalfFull:
+    """A broker's disk with a fixed amount of free space."""
+
+    FREE_BYTES = 1 << 30
+
+    def __init__(self, broker):
+        self._disk = broker.call(lambda node: node.directory.disk)
+
+    def __getattr__(self, name):
+        return getattr(self._disk, name)
+
+    def free_bytes(self, folder):
+        return self.FREE_BYTES
+
+    def total_bytes(self, folder):
+        return 2 * self.FREE_BYTES
+
+
 def test_the_memory_of_tails_is_a_gauge(client, port):
     client.create("orders", 1)
     batch = build_batch([record(bytes(30_000))])

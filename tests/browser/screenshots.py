@@ -47,6 +47,7 @@ PAGES = {
     "clients": "/clients",
     "users": "/users",
     "acls": "/acls",
+    "trash": "/trash",
     "error": "/topics/missing",
 }
 

@@ -155,7 +155,7 @@ def ending(process):
     return out
 
 
-def on_terminal(process, *args):
+def on_terminal(process, *args, code=0):
     """What the verb prints on a terminal."""
     ours, theirs = pty.openpty()
     try:
@@ -170,7 +170,7 @@ def on_terminal(process, *args):
             if not more:
                 break
             seen += more
-        assert 0 == one.wait(LIMIT_S), one.stderr.read()
+        assert code == one.wait(LIMIT_S), one.stderr.read()
         return seen
     finally:
         os.close(ours)

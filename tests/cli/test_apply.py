@@ -17,7 +17,9 @@ from pathlib import Path
 import pytest
 
 from kbroker.cli.common import Session
+from kbroker.client.admin import topics_and_configs
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.topics import CreateTopicsRequest, DeleteTopicsRequest
 from kbroker.provisioning import applying, provisioner, subjects
 from kbroker.testing import Broker, Cluster, SchemaRegistry
@@ -25,6 +27,7 @@ from tests.support.acls import AUTHORIZER, PASSWORD, allow
 from tests.support.failed_jobs import FailedJobs
 from tests.support.failing_requests import Failure, How, each_failure
 from tests.support.peers import free_ports
+from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_share import REJECT
 from tests.support.waiting import LIMIT_S, eventually
 
@@ -141,6 +144,40 @@ def test_a_check_changes_nothing_a_run_makes_all_and_a_second_run_nothing(applie
     again = applied(FILE, "--prune", "-o", "json")
     assert {"applied": False, "remaining": [], "losses": [], "warnings": [], "changes": []} == again.json
     assert "matches the file" in applied(FILE, "--check").err
+
+
+def following(broker, shop, *, asks=True):
+    resources = [
+        DescribeConfigsResource(resource_type=topics_and_configs.TOPIC, resource_name=shop + name)
+        for name in "abcd"
+    ]
+    request = DescribeConfigsRequest(resources=resources, include_follows_cluster=asks)
+    with RawClient(address_of(broker.bootstrap_servers.split(",")[0])) as client:
+        results = client.ask(request, 4).results
+    return [each.resource_name.removeprefix(shop) for each in results if each.follows_cluster]
+
+
+def test_a_declared_replication_factor_stops_following_the_cluster(applied, broker, shop):
+    applied("topics: [{name: shop.a}, {name: shop.b}, {name: shop.c}, {name: shop.d, replication_factor: 1}]")
+    declared = "topics: [{name: shop.a, replication_factor: 1}, {name: shop.b}, {name: shop.c, replication_factor: 1}]"
+    for option in "--check", "--dry-run", "--dev":
+        applied(declared, option)
+    assert (["a", "b", "c"], []) == (following(broker, shop), following(broker, shop, asks=False))
+
+    assert "warning" not in applied(declared).err
+
+    assert ["b"] == following(broker, shop)
+
+
+def test_a_user_who_cannot_fix_a_declared_replication_factor_is_warned(applied, broker, shop):
+    rights = 'acls: [{principal: "User:shop.ci", operations: [describe, describe_configs], topic: shop.a}]'
+    applied(f"topics: [{{name: shop.a}}]\n{CI}\n{rights}")
+    declared = "topics: [{name: shop.a, replication_factor: 1}]"
+
+    assert "as a user with ALTER on the cluster" in " ".join(applied(declared, user="shop.ci").err.split())
+    applied(declared)
+
+    assert "warning" not in applied(declared, user="shop.ci").err
 
 
 def test_an_acl_that_is_removed_from_the_file_is_drift_until_it_is_pruned(applied, cli, shop):
@@ -390,8 +427,18 @@ schemas: [{subject: shop.new, schema: '"int"', compatibility: full}]
 """
 
 
+@pytest.mark.parametrize("command", ["apply", "import"])
+def test_a_change_is_sent_again_after_a_retriable_error(applied, broker, shop, monkeypatch, command):
+    monkeypatch.setattr(provisioner, "SETTLE_SECONDS", 0)
+
+    with Failure(How.LOST, 1, only_changes=True) as failure:
+        applied("topics: [{name: shop.orders}]", command=command)
+
+    assert ("CreateTopics", True) == (failure.request, f"{shop}orders" in broker.topics())
+
+
 @pytest.mark.parametrize(
-    "how", [How.REJECTED, How.CUT_OFF, pytest.param(How.NO_RESPONSE, marks=pytest.mark.long)]
+    "how", [How.REJECTED, How.LOST, How.CUT_OFF, pytest.param(How.NO_RESPONSE, marks=pytest.mark.long)]
 )
 def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_next_run(
     applied, broker, shop, monkeypatch, how
@@ -402,13 +449,14 @@ def test_a_run_that_fails_at_any_request_deletes_last_and_is_completed_by_the_ne
     deletions = [each for each in plan if each.startswith("delete")]
     assert (21, 8) == (len(plan), len(deletions))
 
-    for failure in each_failure(how, only_changes=how is How.NO_RESPONSE):
+    only_changes = how is not How.REJECTED
+    for failure in each_failure(how, only_changes=only_changes, not_retried=["AlterUserScramCredentials"]):
         with failure:
             done = applied(AFTER, *ALL_FLAGS, code=None)
 
         left = actions(remaining := applied(AFTER, "--prune", "--dry-run"))
         if done.code:
-            assert (1, True, False) == (done.code, bool(failure.request), "matches the file" in done.err)
+            assert (1, True, False) == (done.code, failure.may_end_command, "matches the file" in done.err)
             if "the changes are incomplete" in done.err:
                 outcomes = re.findall("(?m)^(done|not done|possibly done): ", done.err)
                 for row, outcome in zip(done.rows, outcomes, strict=True):
@@ -432,7 +480,7 @@ def test_a_rejected_deletion_ends_the_run_after_its_batch_and_each_outcome_is_re
     def fail_second_batch(request):
         failure.is_counting = failure.is_counting or isinstance(request, DeleteTopicsRequest)
 
-    monkeypatch.setattr(applying, "BATCH_MAX", 2)
+    monkeypatch.setattr(topics_and_configs, "NAMES_PER_REQUEST", 2)
     topics = ", ".join(f"{{name: shop.{name}}}" for name in "abcde")
     applied(f"topics: [{topics}]\n{CI}")
     failure = Failure(How.REJECTED, 1, only_changes=True)
@@ -988,6 +1036,16 @@ def test_import_takes_the_same_file_and_apply_takes_an_export(applied, cli):
 
 def test_the_json_schema_is_printed_without_a_file_or_a_cluster(cli, nobody):
     assert "topics" in json.loads(cli("apply", "--json-schema", "-b", nobody).out)["properties"]
+
+
+def test_a_new_topic_is_created_with_the_replication_factor_of_the_file(cli, tmp_path):
+    (file := tmp_path / "kafka.yaml").write_text("topics: [{name: orders, replication_factor: 1}]")
+    with Cluster(2) as cluster:
+        cli("apply", file, "-b", cluster.bootstrap_servers)
+
+        described = cli("topic", "describe", "orders", "-b", cluster.bootstrap_servers, "-o", "json").json
+        assert [1] == [len(each["replicas"]) for each in described["partitions"]]
+        cluster.kill()
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ import struct
 import subprocess
 from datetime import UTC, datetime
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 
 import fastavro
@@ -275,8 +276,8 @@ def sized(number, data):
     return bytes([number << 3 | 2, len(data)]) + data if data else b""
 
 
-def evolved_avro(chance):
-    """Return two versions of a schema, and random records in both."""
+def evolved_avro(chance, fields="abcdefgh"):
+    """Return two versions of a schema that differ in these fields, and random records in both."""
     cents, mills = (logical("bytes", "decimal", precision=20, scale=scale) for scale in (2, 3))
     colors = [{"type": "enum", "name": "E", "symbols": list(each)} for each in ("AB", "CBA")]
     changes = {
@@ -288,8 +289,8 @@ def evolved_avro(chance):
         "f": colors,
         "g": (["null", "long"], ["null", "int", "long"]),
         "h": ({"type": "map", "values": ["int", "string"]}, {"type": "map", "values": ["bytes", "double"]}),
-        "next": (["null", "R"], ["null", "R"]),
     }
+    changes = {name: changes[name] for name in fields} | {"next": (["null", "R"], ["null", "R"])}
     old, new = (avro_of(**{name: each[at] for name, each in changes.items()}) for at in (0, 1))
 
     def values(depth):
@@ -334,7 +335,15 @@ def evolved_protobuf(chance):
     return proto_of(old + same % "string"), proto_of(new + same % "bytes"), pairs
 
 
-@pytest.mark.parametrize(("kind", "evolved"), [("avro", evolved_avro), ("protobuf", evolved_protobuf)])
+@pytest.mark.parametrize(
+    ("kind", "evolved"),
+    [
+        ("avro", evolved_avro),
+        # The first change that is found turns on the conversion of all fields, so each is also tried alone.
+        *(pytest.param("avro", partial(evolved_avro, fields=each), id=f"avro-{each}") for each in "abcdefgh"),
+        ("protobuf", evolved_protobuf),
+    ],
+)
 def test_records_of_an_older_version_keep_their_values(
     cli, broker, registry, register, topic, copy, kind, evolved
 ):
@@ -349,6 +358,51 @@ def test_records_of_an_older_version_keep_their_values(
     cli("produce", copy, "-i", "json", "--value-schema", copy, stdin=lines.encode())
 
     assert [frames[1] + after for _, after in pairs] == [each.value for each in broker.records(copy)]
+
+
+@pytest.mark.parametrize(
+    ("kind", "content"),
+    [
+        (lambda inner: {"type": "array", "items": inner}, b"\2\4\xc3\xab\0"),
+        (lambda inner: {"type": "map", "values": inner}, b"\2\2k\4\xc3\xab\0"),
+        (lambda inner: ["null", {"type": "array", "items": inner}], b"\2\2\4\xc3\xab\0"),
+    ],
+    ids=["array", "map", "union"],
+)
+def test_a_copy_converts_a_change_that_is_only_in_an_inner_type(
+    cli, broker, registry, register, topic, copy, kind, content
+):
+    before = register(topic, avro_of(x=kind("string")), "avro")
+    after = register(copy, avro_of(x=kind("bytes")), "avro")
+    broker.produce(topic, before + content, partition=0)
+
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).out
+    cli("produce", copy, "-i", "json", "--value-schema", copy, stdin=lines.encode())
+
+    assert [after + content] == [each.value for each in broker.records(copy)]
+
+
+EXTENDED = 'syntax = "proto2"; message R { extensions 2 to 9; } extend R { optional %s x = 2; }'
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "before", "after"),
+    [
+        (EXTENDED % "string", EXTENDED % "bytes", b"\x12\4ABCD", b"\x12\4ABCD"),
+        (proto_of("enum E { A = 0; } E x = 1;"), proto_of("enum E { A = 0; } optional E x = 1;"), b"", b""),
+    ],
+    ids=["extension", "unset enum"],
+)
+def test_a_protobuf_field_that_changes_alone_keeps_its_value(
+    cli, broker, registry, register, topic, copy, old, new, before, after
+):
+    frames = register(topic, old, "protobuf"), register(copy, new, "protobuf")
+    broker.produce(topic, frames[0] + b"\0" + before, partition=0)
+
+    lines = cli("consume", topic, "-e", "-o", "json", "--schema-registry", registry.url).out
+    cli("produce", copy, "-i", "json", "--value-schema", copy, stdin=lines.encode())
+
+    assert [frames[1] + b"\0" + after] == [each.value for each in broker.records(copy)]
 
 
 @pytest.mark.parametrize(
@@ -367,6 +421,12 @@ def test_records_of_an_older_version_keep_their_values(
         ),
         ("bytes x = 1;", "string x = 1;", b"\n\1\xff", "from bytes to string"),
         ("string x = 1;", "int32 x = 1;", b"\n\0017", "from string to integer"),
+        (
+            "map<string, int32> x = 1;",
+            "map<int32, int32> x = 1;",
+            b"\n\5\n\0017\x10\1",
+            "the type of its keys",
+        ),
         ("int32 x = 1;", "int32 old = 1; int32 x = 2;", b"\x08\7", "its number from 1 to 2"),
         (
             "enum E { A = 0; B = 1; } E x = 1;",

@@ -7,7 +7,7 @@ import pytest
 from kbroker.cli import common
 from kbroker.cli.terminal import questions
 from kbroker.client.admin import topics_and_configs
-from kbroker.client.preview import deletions
+from kbroker.client.progress import group_offsets
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.testing import Broker
 from tests.support.console import commit
@@ -15,6 +15,8 @@ from tests.support.failing_requests import How, each_failure
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_groups import join
 from tests.support.raw_share import TAKES_LETTERS
+
+FINAL = "is final, because the broker config kbroker.trash.keep.ms is 0"
 
 
 @pytest.fixture
@@ -62,6 +64,7 @@ def test_deleting_a_topic_counts_its_records_and_names_the_groups_that_lose_offs
     assert [
         "warning: topic doomed: about 5 records will be deleted with it",
         "warning: the committed offsets of groups doomed_a, doomed_b in doomed will be deleted",
+        f"warning: the deletion of topic doomed {FINAL}",
     ] == done.err.splitlines()[:-1]
     assert (["delete doomed and all records in it?"], False) == (prompts, "doomed" in broker.topics())
 
@@ -148,21 +151,22 @@ def test_a_topic_with_one_partition_that_cannot_be_counted_is_not_taken_for_empt
     assert [
         "warning: topic counted: about 1 record will be deleted with it",
         "warning: topic uncounted: an unknown number of records will be deleted with it",
+        f"warning: the deletion of topics counted, uncounted {FINAL}",
     ] == cli("topic", "delete", "counted", "uncounted").err.splitlines()[:-1]
 
 
 @pytest.mark.parametrize("missing", ["a group", "a broker"])
 def test_a_deletion_says_if_only_some_groups_could_be_checked(cli, read, prompts, monkeypatch, missing):
-    async def incomplete(cluster, listed, *, seconds, lags_of=deletions.lags_of):
-        lags = await lags_of(cluster, listed, seconds=seconds)
+    async def incomplete(cluster, *arguments, offsets_of_all=group_offsets.offsets_of_all, **options):
+        results = await offsets_of_all(cluster, *arguments, **options)
         if missing == "a group":
-            del lags.found["partly_b"]
+            del results["partly_b"]
         else:
             cluster.silent[99] = "it does not respond"
-        return lags
+        return results
 
     read("partly", partly_a=1, partly_b=1)
-    monkeypatch.setattr(deletions, "lags_of", incomplete)
+    monkeypatch.setattr(group_offsets, "offsets_of_all", incomplete)
 
     said = cli("topic", "delete", "partly").err
 
@@ -206,6 +210,7 @@ def test_the_warnings_cover_every_topic_and_every_partition(cli, broker, prompts
         "warning: topic wide-1: about 4 records will be deleted with it",
         "warning: topic wide-2: about 2 records will be deleted with it",
         "warning: the committed offsets of groups wide_ahead, wide_at_0, wide_behind in wide-2 will be deleted",
+        f"warning: the deletion of topics wide-1, wide-2 {FINAL}",
     ] == deleted.splitlines()[:-1]
 
 

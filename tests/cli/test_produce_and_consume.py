@@ -334,3 +334,9 @@ def test_batches_of_all_sizes_are_read(cli, broker, topic):
 
     assert list(map(str, range(500, 2000))) == cli("consume", topic, "-e", "--from", 500).out.split()
     assert list(map(str, range(500, 1700))) == cli("consume", topic, "--from", 500, "-n", 1200).out.split()
+
+
+def test_consume_stops_at_an_offset_inside_of_a_batch(cli, broker, topic):
+    broker.produce(topic, "a", "b", "c", partition=0)
+
+    assert "a\nb\n" == cli("consume", topic, "-p", 0, "--until", 2).out

@@ -69,6 +69,7 @@ def test_a_new_cluster_has_the_topics_and_the_records_of_the_disks_that_are_left
     assert 0 == recover(survivor, "--yes").exit_code
 
     with Cluster(3, data_dir=tmp_path) as cluster:
+        assert "accepted the loss in orders" in run(cluster, "cluster", "accept-loss").stdout
         produce(cluster, b"new")
         assert [b"new"] * 3 + [b"old"] * 2 == sorted(record.value for record in cluster.records("orders"))
         assert "Stop all brokers first" in recover(survivor, "--yes").output

@@ -11,7 +11,10 @@ import time
 import pytest
 
 from kbroker.client.admin.log_dirs import DiskUse
+from kbroker.client.connection import Connection
 from kbroker.client.preview import retention
+from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
 from kbroker.testing import Broker
 from tests.cli.conftest import on_terminal
 from tests.support.acls import AUTHORIZER
@@ -198,6 +201,24 @@ def test_a_user_who_may_not_count_is_warned_and_makes_the_change(broker, run, ac
     (warning,) = warnings_of(run(f"topic alter orders {change}"))
 
     assert words in warning
+
+
+def test_apply_needs_permission_to_delete_if_it_cannot_count_the_records(broker, run, tmp_path, monkeypatch):
+    async def fail(connection, request, ask=Connection.ask, **options):
+        if isinstance(request, ListOffsetsRequest):
+            raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR)
+        return await ask(connection, request, **options)
+
+    fill(broker, retention_ms=-1)
+    (file := tmp_path / "kafka.yaml").write_text(
+        "topics: [{name: orders, partitions: 2, configs: {retention.ms: 1h}}]"
+    )
+    monkeypatch.setattr(Connection, "ask", fail)
+
+    refused = " ".join(run(f"apply '{file}'", code=1).err.split())
+
+    assert (True, True) == ("counting them failed" in refused, "--allow-delete" in refused)
+    assert "-1\n" == run("config get topic orders retention.ms").out
 
 
 def test_an_import_takes_units_and_warns_also_in_a_dry_run(broker, run, tmp_path):

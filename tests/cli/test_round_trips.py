@@ -70,6 +70,7 @@ SCENARIOS = {
         "topic alter wide --partitions 70 --replication-factor 1",
         "topic create new#",
         "topic delete t#",
+        "topic delete-records wide --before end --purge",
         "kafka-topics --list",
         "kafka-topics --describe",
         "kafka-topics --alter --topic new.* --partitions 2",
@@ -151,6 +152,16 @@ SCENARIOS = {
     "backup": [
         "backup now",
         "backup restore {bucket} --topic wide --as restored --offsets",
+    ],
+    "trash": [
+        "topic delete wide t#",
+        "trash list",
+        "trash restore wide",
+        # Topics are restored one after another, so that only one of them is locked at a time.
+        Line("trash restore t# --no-offsets", 21.5),
+        "trash purge wide t#",
+        "topic delete-records wide --before end",
+        "topic delete wide t# --purge",
     ],
 }
 
@@ -302,7 +313,8 @@ def count_trips(cli, monkeypatch, tmp_path, capsys):
         write_files(count)
         with Placeholders(folder) as placeholders:
             placeholders.start(
-                **{"kbroker_bucket_url": placeholders["bucket"]} if scenario == "backup" else {}
+                **{"kbroker_bucket_url": placeholders["bucket"]} if scenario == "backup" else {},
+                kbroker_trash_keep_ms=3_600_000 if scenario == "trash" else 0,
             )
             monkeypatch.setenv("KBROKER_BOOTSTRAP", placeholders["broker"])
             cli("apply", "topics.json")

@@ -14,7 +14,7 @@ from kbroker.bucket import layout
 from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.bucket.restore.points import time_text
 from kbroker.bucket.store import BucketUnavailable
-from kbroker.cli.restore import target
+from kbroker.cli.restore import target, tiering
 from kbroker.client.admin.topics_and_configs import offsets_at
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
@@ -76,7 +76,7 @@ def test_a_topic_gets_its_archive_its_local_records_and_its_configs_despite_othe
 
 
 def test_a_broker_that_rejects_the_tiering_gets_no_records_for_its_disks(saved, monkeypatch):
-    monkeypatch.setattr(target.tiering, "lacks_bucket", AsyncMock(return_value=False))
+    monkeypatch.setattr(tiering, "lacks_bucket", AsyncMock(return_value=False))
     with Broker() as broker:
         said = restore(broker, saved.folder, code=1).stderr
 

@@ -53,6 +53,7 @@ def test_status_names_the_command_that_ends_a_wait_for_the_bucket(cli, tmp_path,
     shutil.rmtree(mount)
     with Broker(**options) as broker:
         monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
+        cli("cluster", "accept-loss", "t")
         broker.call(lambda node: node.partitions.hosted("t", 0))
         assert "kbroker cluster reuse-offsets" in cli("cluster", "status", code=1).out
         assert "typo" in cli("cluster", "reuse-offsets", "typo", code=1).err

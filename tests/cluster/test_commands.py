@@ -75,6 +75,8 @@ EXAMPLES = [
     c.SweepPoints("s3://bucket/prefix", 5, 3, 1_700_000_000_000),
     c.NoteLosses([c.Loss(ID, 3, 10, 20)]),
     c.NoteLostPartitions([c.LostPartition(ID, 3, 1, "s3://bucket/prefix", 7, False, 100)]),
+    c.NoteOfflineLosses([c.OfflineLoss(c.LostPartition(ID, 3, 1, "s3://bucket/prefix", 7, False, 100), ID)]),
+    c.EndOfflineLosses([(ID, 3)]),
     c.AcceptLoss([ID]),
     c.RaiseEpochs([c.EpochFloor(ID, 3, 9)]),
     c.RaiseTombstoneBounds([c.TombstoneBound(ID, 3, 9, 100)]),
@@ -96,7 +98,10 @@ def test_the_bytes_of_a_command_are_these():
     assert bytes.fromhex("93 ac 70726f64756365722d696473 01 cd03e8") == c.encode(
         c.AllocateProducerIds(1, 1000)
     )
-    assert b"\x92\xa6delete\x91\xc4\x10" + ID.bytes == c.encode(c.DeleteTopics([ID]))
+    # Version 0.26 has appended fields, which earlier versions ignore.
+    topics = b"\xa6delete\x91\xc4\x10" + ID.bytes
+    assert c.DeleteTopics([ID]) == c.decode(b"\x92" + topics)
+    assert c.encode(c.DeleteTopics([ID], 1, 2))[1:].startswith(topics + b"\x01\x02\x90\x90")
 
 
 def test_fields_that_older_bytes_do_not_have_get_their_defaults():

@@ -6,6 +6,7 @@ again, and the last is asked to end; what was copied is committed.
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -14,7 +15,7 @@ import pytest
 
 from tests.compat import registry
 from tests.compat.application import PROGRAMS, Application, Looker
-from tests.compat.driver import Client, Record
+from tests.compat.driver import CALL_LIMIT_S, Client, Record
 from tests.support.long import long_except
 from tests.support.peers import Peer
 from tools import go
@@ -118,3 +119,34 @@ def test_a_topic_is_copied_while_its_copiers_come_and_go(
                 each.kill()
 
     assert [4 * EACH] * PARTITIONS == committed(), second.log_tail()
+
+
+def test_a_running_faust_worker_is_refused_a_reset_and_keeps_working(
+    peer_kind: str, peer: Peer, helper: Client, topic: str, tmp_path: Path
+) -> None:
+    if peer_kind == "kafka":
+        pytest.skip("Apache Kafka cannot reset a running group")
+    at, looker, target = peer.plain, Looker(peer), f"{topic}-target"
+    for name in topic, target:
+        helper.create(at, name)
+    helper.produce(at, topic, [Record(value=b"before")] * 2)
+    worker = Application("faust", [*_faust(), at.servers, topic, topic, target, str(tmp_path)], tmp_path)
+    reset = ["group", "reset-offsets", topic, "--topic", topic, "--to", "0", "--running", "--execute"]
+    try:
+        worker.until("it has committed", lambda: looker.committed(topic, topic, 1), [2])
+
+        done = subprocess.run(
+            [sys.executable, "-m", "kbroker", *reset, "-b", at.servers],
+            capture_output=True,
+            text=True,
+            timeout=CALL_LIMIT_S,
+        )
+
+        assert 1 == done.returncode, done.stdout + done.stderr
+        assert "assignor 'faust'" in done.stderr
+        helper.produce(at, topic, [Record(value=b"after")])
+        copies = [b"0 0 before", b"0 1 before", b"0 2 after"]
+        worker.until("it has copied each record once", lambda: looker.values(target), copies)
+        assert 0 == worker.end(), worker.log_tail()
+    finally:
+        worker.kill()

@@ -16,8 +16,13 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.protocol.messages.cluster import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
-from kbroker.testing import Cluster, FaultyBroker, leaders
+from kbroker.testing import Cluster, FaultyBroker
 from tests.compat.driver import CALL_LIMIT_S, Record
 from tests.compat.group import Member, record_ids, until, write
 from tests.compat.sharers import Sharers
@@ -169,7 +174,11 @@ def move_follower(at, topic):
         before = describe()
         followers = [each for each in before.replica_nodes if each != before.leader_id]
         wanted = [before.leader_id, followers[1], *BROKERS.difference(before.replica_nodes)]
-        leaders.reassign(client.ask, topic, 0, wanted)
+        moved = ReassignableTopic(
+            name=topic, partitions=[ReassignablePartition(partition_index=0, replicas=wanted)]
+        )
+        response = client.ask(AlterPartitionReassignmentsRequest(topics=[moved]), 0)
+        assert (0, 0) == (response.error_code, response.responses[0].partitions[0].error_code)
         after = eventually(describe, "the move", such_that=lambda now: now.replica_nodes == wanted)
         assert (before.leader_id, before.leader_epoch + 1) == (after.leader_id, after.leader_epoch)
 

@@ -41,6 +41,12 @@ DUMP = "org.apache.kafka.tools.DumpLogSegments"
 NOT_LED = {3, 5, 6}  # unknown topic or partition, leader not available, not leader
 
 
+def remove_own_folders(data_dir):
+    """Prepare a rollback as docs/moving.md describes, because Kafka takes each folder for a partition."""
+    for folder in [data_dir / "cluster", *data_dir.glob("trash"), *data_dir.glob("*-trash")]:
+        shutil.rmtree(folder)
+
+
 @contextmanager
 def kafka_and_successor(
     folder: Path, certificates: Certificates, config: dict[str, str] | None = None
@@ -229,7 +235,7 @@ def test_kafka_takes_a_share_group_back_whose_list_has_tags_of_kbroker(
             assert [(0, 2, 1)] == anne.take(partition=1)
             assert 0 == anne.acknowledge((0, 0, ACCEPT), partition=1)
         successor.stop()
-        shutil.rmtree(broker.data_dir / "cluster")  # Kafka takes each folder for a partition
+        remove_own_folders(broker.data_dir)
         broker.start()
 
         with Queue(at, queue.name, topic_id=queue.topic_id) as queue:
@@ -338,7 +344,7 @@ def test_a_kafka_directory_with_a_streams_group_is_taken_over_and_given_back(
             assert (0, 4) == (a.beat().error_code, len(a.active))
             before = scene.describe()
         successor.stop()
-        shutil.rmtree(broker.data_dir / "cluster")  # Kafka takes each folder for a partition
+        remove_own_folders(broker.data_dir)
         broker.start()
 
         with StreamsScene(at, "orders") as scene:

@@ -105,6 +105,7 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.scrub.bytes.per.second",
         "kbroker.scrub.interval.ms",
         "kbroker.adopt.without.acls",
+        "kbroker.adopt.without.remote.records",
         "kbroker.replica.slow.ms",
         "kbroker.demotion.enable",
         "kbroker.bucket.url",
@@ -118,6 +119,8 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.retention.suspended",
         "kbroker.stop.notice.ms",
         "kbroker.stop.timeout.ms",
+        "kbroker.trash.disk.percent",
+        "kbroker.trash.keep.ms",
         "kbroker.restore.at",
         "kbroker.restore.partial.enable",
         "super.users",  # these two are options of Kafka's authorizer, not of its broker

@@ -66,11 +66,23 @@ def test_the_banner_links_to_a_broker_that_is_down_whose_page_lists_its_offline_
     assert page.index("single-") < page.index("copied-0")
 
 
+def test_the_overview_names_a_lost_partition_and_both_ways_to_bring_it_back(tmp_path):
+    with Broker(data_dir=tmp_path) as broker:
+        broker.produce(broker.create_topic("ledger"), "lost")
+    (tmp_path / "ledger-0").rename(tmp_path / "away")
+    with Broker(data_dir=tmp_path) as broker, console(broker.bootstrap_servers) as running:
+        text = Visitor.with_link(running.link).get("/").text
+
+    for words in "ledger-0 offline", "the partition's folder put back", "kbroker cluster accept-loss":
+        assert words in text
+
+
 def test_the_overview_says_what_keeps_the_backup_from_a_whole_point(tmp_path):
+    Broker(data_dir=tmp_path / "data").start().stop()  # a first startup next to restore points is refused
     (tmp_path / "<b>/points").mkdir(parents=True)
     (tmp_path / "<b>/points/000000000009.point").write_bytes(b"of somebody else")
     options = {"kbroker.bucket.url": f"file://{tmp_path}/<b>", "kbroker.bucket.interval.ms": 100}
-    with Broker(options) as broker, console(broker.bootstrap_servers) as running:
+    with Broker(options, data_dir=tmp_path / "data") as broker, console(broker.bootstrap_servers) as running:
         visitor = Visitor.with_link(running.link)
 
         eventually(lambda: b"000000000009.point is damaged" in visitor.get("/").body, "the cause")

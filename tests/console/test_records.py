@@ -383,6 +383,16 @@ def test_nothing_is_sent_if_records_of_the_preview_are_gone(broker, visitor, top
     assert [b"two"] == [each.value for each in broker.records(topic)]
 
 
+def test_the_progress_of_a_send_skips_no_record_of_a_recreated_topic(broker, visitor, topic, send):
+    send(b"first", b"second")
+    path = f"/topics/{topic}/send"
+    incarnation = hidden_fields(visitor.get(path))["incarnation"]
+
+    previews = [visitor.get(path, handled="0:0", incarnation=each) for each in (incarnation, "earlier")]
+
+    assert ["1", "2"] == [hidden_fields(each)["count"] for each in previews]
+
+
 @pytest.mark.slow
 def test_a_failed_send_counts_the_batches_that_were_under_way_to_other_partitions(broker):
     source = broker.create_topic("dead-letters", 2)

@@ -219,6 +219,19 @@ def test_a_change_with_an_unknown_outcome_is_repeated_only_on_request(faulty, im
 
 
 @pytest.mark.slow
+def test_a_rejection_after_a_lost_response_leaves_an_admin_change_in_doubt(faulty):
+    faulty.lose_response("CreateTopics")
+    faulty.error("CreateTopics", "POLICY_VIOLATION", nth=2)
+
+    with console(faulty.bootstrap_servers, limits=PATIENT) as running:
+        visitor = Visitor.with_link(running.link)
+        first, second = (visitor.submit("/new-topic", topic="in-doubt") for _ in range(2))
+
+    assert "POLICY_VIOLATION" in first.text
+    assert f"{HELD}. You already submitted this form" in second.text
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["produce", "records/0/0/resend"])
 def test_a_rejected_retry_leaves_an_earlier_attempt_in_doubt(faulty, action):
     topic = faulty.create_topic(f"retried-{action.rpartition('/')[2]}")
@@ -237,6 +250,20 @@ def test_a_rejected_retry_leaves_an_earlier_attempt_in_doubt(faulty, action):
 
     assert [False, True] == ["The change may have been made" in each.text for each in (rejected, doubtful)]
     assert (2, True) == (len(faulty.records(topic)), HELD in repeated.text)
+
+
+@pytest.mark.slow
+def test_a_send_does_not_offer_to_skip_a_record_after_a_temporary_error(faulty, impatient):
+    topic = faulty.create_topic("temporary")
+    faulty.produce(topic, b"x")
+    path = f"/topics/{topic}/send"
+    form = hidden_fields(impatient.get(path)) | {"topic": topic}
+    planned = faulty.error("Produce", "NOT_ENOUGH_REPLICAS", topic=topic, times=None)
+
+    failed = impatient.post(path, **form)
+
+    planned.cancel()
+    assert ["Continue"] == re.findall(r"<button[^>]*>(Continue[^<]*)", failed.body.decode())
 
 
 @pytest.mark.slow
@@ -261,6 +288,21 @@ def test_a_send_that_failed_halfway_is_not_restarted_by_a_reload_or_by_back(brok
 
     assert HELD in visitor.follow(visitor.post(path, **form)).text
     assert [5, 200_000, 4] == [len(each.value) for each in broker.records(target)]
+
+
+@pytest.mark.slow
+def test_an_unfinished_send_is_not_started_over_by_a_form_that_is_opened_much_later(
+    broker, visitor, topic, send
+):
+    send(b"small", b"x" * 200_000)
+    target = broker.create_topic(f"{topic}-narrow", config={"max.message.bytes": 100_000})
+    path = f"/topics/{topic}/send"
+    form = hidden_fields(visitor.get(path)) | {"topic": target}
+    assert "Sent 1 of 2 records" in visitor.post(path, **form).text
+
+    late = visitor.post(path, **form | {"opened": int(form["opened"]) + 2 * HOLD_MS})
+
+    assert ([b"small"], True) == ([each.value for each in broker.records(target)], HELD in late.text)
 
 
 @pytest.mark.slow

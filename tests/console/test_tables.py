@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 
 from kbroker.config.topic_state import MIRROR_SOURCE, MirrorMark, TopicState
 from kbroker.console.tables import breakable
-from kbroker.testing import Broker
+from kbroker.testing import Broker, FaultyBroker
 from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, run_command_of
 
 pytestmark = pytest.mark.slow
@@ -144,6 +144,21 @@ def test_emptying_asks_first_and_keeps_the_topic_and_its_offsets(broker, visitor
     assert [2] == [record.offset for record in broker.records(topic)]
     run_command_of(done)
     assert [] == broker.records(topic)
+
+
+def test_a_topic_is_not_reported_as_emptied_while_a_later_partition_has_no_leader():
+    limits = PATIENT | {"console.clusters:SHORT_WAIT_SECONDS": 0.2}
+    with FaultyBroker() as faulty, console(faulty.bootstrap_servers, limits=limits) as running:
+        faulty.create_topic("t", 2)
+        for partition in 0, 1:
+            faulty.produce("t", "a", partition=partition)
+        planned = faulty.error("ListOffsets", "LEADER_NOT_AVAILABLE", topic="t", partition=1, times=None)
+
+        page = Visitor.with_link(running.link).submit("/topics/t/empty", confirmed=1)
+
+        planned.cancel()
+        assert "record was deleted: partition 1 of t has no reachable leader" in page.text
+        assert 2 == len(faulty.records("t"))
 
 
 def test_emptying_a_mirrors_copy_names_the_promotion(broker, visitor):

@@ -12,7 +12,7 @@ from kbroker.coordination import state_machine_loading, state_machine_log
 from kbroker.coordination.record_building import build
 from kbroker.coordination.state_machine_loading import SLICE_RECORDS
 from kbroker.coordination.state_machine_log import LogState
-from kbroker.errors import ErrorCode
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.replication import record_deletion
@@ -208,6 +208,33 @@ def test_a_change_written_only_in_part_reloads_the_state():
     assert bench.responses["a"]
     assert ["reset", "finish", "loaded"] == bench.table.story[-3:]
     assert bench.table.rows == bench.reread()
+
+
+def test_a_change_of_which_only_the_last_batch_is_written_reloads_the_state():
+    bench = Bench(max_message_bytes=200)
+    partition = bench.stand.partition
+
+    class ShortOfReplicasOnce:
+        is_short = True
+
+        @property
+        def shortage(self):
+            if self.is_short:
+                self.is_short = False
+                raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
+
+        def settle(self):
+            return partition.log.flushed
+
+        def may_be_whole_elsewhere(self, offset):
+            return False
+
+    partition.lead(partition.leader, 0, ShortOfReplicasOnce())
+    bench.put("a", (b"first", b"x" * 50), (b"last", b"x" * 50))
+    bench.settle()
+
+    assert {"a": ErrorCode.NOT_ENOUGH_REPLICAS} == bench.responses
+    assert {b"last": b"x" * 50} == bench.reread() == bench.table.rows
 
 
 def test_a_change_on_a_slow_disk_times_out_and_applies_later():

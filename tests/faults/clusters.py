@@ -13,8 +13,8 @@ from kbroker.protocol.messages.cluster import DescribeQuorumRequest, PartitionDa
 from kbroker.protocol.messages.groups import FindCoordinatorRequest
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.testing import Cluster
-from kbroker.testing.external import Wire
 from tests.support import waiting
+from tests.support.raw_client import Wire
 
 WAIT_SECONDS = 90
 
@@ -24,7 +24,7 @@ eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.1)
 
 def known_to_releases(options: dict[str, str]) -> dict[str, str]:
     """Return the options of a `Cluster` without those that earlier versions refuse."""
-    newer = ("kbroker.demotion.enable", "kbroker.stop.notice.ms")
+    newer = ("kbroker.demotion.enable", "kbroker.stop.notice.ms", "kbroker.trash.keep.ms")
     return {name: value for name, value in options.items() if name not in newer}
 
 

@@ -30,7 +30,8 @@ def new_cluster():
 
     def make(*arguments, kind=Cluster, defaults=False, **options):
         """`defaults`: the brokers have the options of `kbroker start`, but for ports and the waits of groups."""
-        usual = {"log_segment_delete_delay_ms": BROKER_OPTIONS["log.segment.delete.delay.ms"].default}
+        names = ("log.segment.delete.delay.ms", "kbroker.trash.keep.ms")
+        usual = {name.replace(".", "_"): BROKER_OPTIONS[name].default for name in names}
         quick = {"offsets_topic_num_partitions": 3}
         made.append(
             kind(*arguments, kbroker_fsync_before_ack=True, **(usual if defaults else quick), **options)

@@ -17,7 +17,7 @@ VERSION_0_21 = "f79f9e67"
 VERSION_0_23_1 = "ec8d5431"  # of the oldest minor version that supports a rolling upgrade
 VERSION_0_24_1 = "d93a7c54"
 # `python -m tools.version` updates this line when it starts a new version.
-LAST_RELEASE = "d93a7c54"
+LAST_RELEASE = "73f19e44"
 
 
 class VersionedCluster(Cluster):
@@ -30,6 +30,8 @@ class VersionedCluster(Cluster):
             LAST_RELEASE,
         ):
             options = known_to_releases(options)
+        elif self.home is not None:  # the trash came with 0.26
+            options = {name: value for name, value in options.items() if name != "kbroker.trash.keep.ms"}
         return start_command(options, temporary=self._temporary_dir, home=self.home)
 
 

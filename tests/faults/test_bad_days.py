@@ -9,8 +9,7 @@ from contextlib import closing, contextmanager
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from kbroker.protocol.messages.topics import CreatableReplicaAssignment
-from kbroker.testing import external
+from kbroker.protocol.messages.topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 from tests.faults.buckets import kbroker
 from tests.faults.clusters import WAIT_SECONDS, ask, eventually, metadata, partition_of, quorum, values
 from tests.faults.reader import FiledCluster, Reader, data_volumes
@@ -30,12 +29,13 @@ def filed_cluster(new_cluster, tmp_path, monkeypatch):
 
 def create(cluster, topic, *replicas):
     """Create a topic with a partition for each list of replicas."""
-    request = external.creation_of(topic, -1, None, -1)
+    wanted = CreatableTopic(name=topic, num_partitions=-1, replication_factor=-1)
+    request = CreateTopicsRequest(topics=[wanted], timeout_ms=30_000)
     request.topics[0].assignments = [
         CreatableReplicaAssignment(partition_index=index, broker_ids=ids)
         for index, ids in enumerate(replicas)
     ]
-    assert 0 == ask(cluster[cluster.controller()], request, external.CREATE_TOPICS).topics[0].error_code
+    assert 0 == ask(cluster[cluster.controller()], request, 5).topics[0].error_code
     for broker in cluster.brokers:
         eventually(lambda broker=broker: topic in [each.name for each in metadata(broker).topics], topic)
     for index, ids in enumerate(replicas):
@@ -242,24 +242,26 @@ def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster
         {"5 min": "... min", "2 min": "... min", " 2e4947c1 ": " ... "},
         columns=100,
     )
+    batch_reader = Reader("failed-batch.md", cluster, tmp_path, columns=100)
 
     with consumer_of(cluster, "billing") as consumer:
         tps = [TopicPartition("orders", 0, 4), TopicPartition("orders", 1, 0)]
         consumer.commit(offsets=tps, asynchronous=False)
         with handling_batches(consumer, b"not an order") as processed:
+            reader.types("kbroker consume")
             reader.repeats("kbroker group list")
             reader.repeats("kbroker group describe")
-            reader.types("kbroker consume")
-            reader.types("kbroker consume")
-            reader.types("kbroker produce")
+            batch_reader.types("kbroker consume")
+            batch_reader.types("kbroker produce")
             assert [] == processed
-            reader.types("kbroker group reset-offsets")
+            batch_reader.types("kbroker group reset-offsets")
             reader.types("kbroker transaction abort")
             reader.types("kbroker transaction find-hanging")
             eventually(lambda: processed, equals=[*orders[8:], *orders[4:6]], limit_s=WAIT_SECONDS)
             assert "waits" not in reader.repeats("kbroker group describe")
 
     reader.has_finished()
+    batch_reader.has_finished()
 
 
 def test_an_upgrade_is_taken_back_until_the_cluster_has_used_a_new_level(filed_cluster, tmp_path):

@@ -98,11 +98,16 @@ def test_a_topic_that_was_deleted_under_its_producer_comes_back_with_its_offsets
 ):
     url = (tmp_path / "bucket").as_uri()
     cluster = new_cluster(3, defaults=True, kbroker_bucket_url=url, kbroker_bucket_interval_ms=300).start()
-    for topic in "payments", "orders":
+    for topic in "invoices", "payments", "orders":
         cluster.create_topic(topic, 2)
         cluster.produce(topic, *map(str, range(100)))
         assert [b"0", b"1", b"2"] == consumed(cluster, topic, 3)
     reader = Reader("deleted-topic.md", cluster, tmp_path, {"s3://backups/prod/001": url})
+    cluster.delete_topic("invoices")
+
+    reader.types("kbroker trash restore")
+
+    assert [b"3"] == consumed(cluster, "invoices", 1)
     output(started(cluster, "kbroker backup now"))
     cluster.delete_topic("payments")
 

@@ -7,11 +7,13 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewPartitions
 
 from kbroker.cluster.commands import CreatePartitions, MorePartitions
+from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.config import groups as group_config
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.coordinator import ADDITION_SECONDS
-from kbroker.groups.events import Offset
+from kbroker.groups.events import Commit, Offset
 from kbroker.replication.partition import Partition
+from kbroker.replication.transaction_rules import EndMarker, Permit
 from kbroker.testing import Broker
 from tests.support.consumer_groups import Consumer, consumer_house
 from tests.support.in_memory_broker import NODE
@@ -103,6 +105,33 @@ def test_an_offset_in_a_new_partition_is_not_replaced(house, settle):
     grow(house, 2)
 
     assert {OLD: 5, NEW: 3, ("t", 3): 0} == house.committed("g")
+
+
+@pytest.mark.parametrize("commits, expected", [(True, 3), (False, 0)])
+def test_an_open_transactions_offset_is_replaced_only_after_an_abort(house, commits, expected):
+    reader(house, stops=True)
+    permit = Permit(7, 0, house.get(GROUPS_TOPIC).new_guard(7))
+    house.groups.commit("g", Commit(lambda _: None, -1, "", None, ((*NEW, house.offset(3)),), permit))
+    grow(house, 2)
+    assert {OLD: 5, ("t", 3): 0} == house.committed("g")
+
+    house.groups.write_marker(0, EndMarker(7, 0, commits, 0, False), lambda _: None)
+    house.settle()
+    pass_seconds(house, 2)
+
+    assert expected == house.committed("g")[NEW]
+
+
+def test_a_negative_offset_is_replaced_even_after_a_failed_write(house, monkeypatch):
+    reader(house, stops=True)
+    house.commit("g", {NEW: -1})
+    with monkeypatch.context() as failing:
+        failing.setattr(Partition, "append_own", refuse)
+        grow(house)
+
+    pass_seconds(house, 2)
+
+    assert {OLD: 5, NEW: 0} == house.committed("g")
 
 
 def test_a_member_that_asks_before_the_offset_is_committed_gets_0(house):

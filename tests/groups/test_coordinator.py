@@ -464,7 +464,8 @@ def test_a_group_created_again_after_its_deletion_is_a_new_one(house):
     assert {T: 7} == house.again().committed("g")
 
 
-def test_a_group_whose_deletion_fails_after_its_timeout_is_still_there(house):
+def test_a_group_whose_deletion_fails_after_its_timeout_is_still_there():
+    house = GroupBroker({"kbroker.trash.keep.ms": "0"})  # so that the first turn writes the tombstones
     house.commit("g", {T: 5})
     deleted: list[dict[str, ErrorCode]] = []
     house.groups.delete(["g"], deleted.append)

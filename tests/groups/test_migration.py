@@ -262,6 +262,24 @@ def test_without_a_downgrade_classic_members_go_on_in_the_consumer_group():
     assert (E.REBALANCE_IN_PROGRESS, ALL, "consumer") == (old.beat(), old.rejoin().partitions, kind_of(house))
 
 
+@pytest.mark.parametrize(
+    "policy, error, members",
+    [
+        ("disabled", E.INCONSISTENT_GROUP_PROTOCOL, 1),
+        ("DISABLED", E.INCONSISTENT_GROUP_PROTOCOL, 1),
+        ("upgrade", E.NONE, 2),
+        ("downgrade", E.NONE, 2),
+    ],
+)
+def test_a_classic_member_joins_a_consumer_group_unless_migration_is_disabled(policy, error, members):
+    house = consumer_house(settings={"group.consumer.migration.policy": policy})
+    Consumer(house, "new").join()
+
+    [joined] = Classic(house).join()
+
+    assert (error, members) == (joined.error, house.groups.group("g").members)
+
+
 def test_an_empty_group_changes_its_kind_whatever_the_policy_and_keeps_its_offsets():
     house = consumer_house(settings={"group.consumer.migration.policy": "disabled"})
     house.commit("g", {("t", 0): 7})

@@ -8,7 +8,10 @@ import pytest
 
 from kbroker.cluster.commands import CreateTopics, FenceBroker, NewTopic, RegisterBroker, UnfenceBroker
 from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.groups import HeartbeatRequest
+from kbroker.server import moving_groups
 from tests.support.groups import GroupBroker
 from tests.support.in_memory_broker import NODE
 
@@ -77,3 +80,22 @@ def test_a_coordinator_without_a_lease_refuses_and_keeps_its_groups(house):
 
     house.leased = True
     assert {T: 5} == house.committed("g")
+
+
+@pytest.mark.parametrize("is_generator", [False, True])
+def test_a_request_that_waits_for_the_load_gets_the_response_of_its_handler(house, is_generator):
+    def at_once(services, call, request):
+        return house.committed(request.group_id)
+
+    def in_steps(*arguments):
+        yield 1
+        return at_once(*arguments)
+
+    fence(house)
+    house.do(UnfenceBroker(NODE, house.state.brokers[NODE].epoch))
+    handler = moving_groups.around(in_steps if is_generator else at_once, moving_groups.HEARTBEAT)
+    steps = handler(house.services, house.call(4), HeartbeatRequest(group_id="g"))
+    assert house.groups.shards.is_loading(0)
+    house.settle()
+
+    assert {T: 5} == run_now(steps)

@@ -67,6 +67,7 @@ class Eager(Reader):
 
     keeps_partitions = False
     version = 1  # of its subscription
+    assignors = ("range",)
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -86,9 +87,8 @@ class Eager(Reader):
         owned = [m.TopicPartition(topic="t", partitions=list(self.positions))]
         metadata = m.write(m.ConsumerProtocolSubscription(topics=["t"], owned_partitions=owned), self.version)
         ids = self.id, self.instance_id, self.name, self.host
-        self.send(
-            Join(self.joined, *ids, LONG_MS, LONG_MS, "consumer", (Protocol("range", metadata),), False, True)
-        )
+        protocols = tuple(Protocol(name, metadata) for name in self.assignors)
+        self.send(Join(self.joined, *ids, LONG_MS, LONG_MS, "consumer", protocols, False, True))
 
     def joined(self, response):
         if response.error:
@@ -394,12 +394,69 @@ def test_groups_whose_partitions_cannot_be_withheld_are_refused():
     assert "cannot be decoded" in reason(classic(protocols=(Protocol("range", b"?"),)))
 
 
+def offering(*assignors):
+    return type("Offering", (Eager,), {"assignors": assignors})
+
+
+@pytest.mark.parametrize("assignor", ["roundrobin", "RoundRobinAssigner", "sticky", "cooperative-sticky"])
+def test_the_stock_assignors_are_accepted(assignor):
+    stage = Stage([offering(assignor)] * 2)
+
+    stage.start()
+
+    assert (ResetState.WRITTEN, AFTER) == (stage.finish().state, stage.positions())
+
+
+@pytest.mark.parametrize("first, second", [(["faust"], ["faust"]), (["range"], ["range", "faust"])])
+def test_a_group_in_which_a_member_offers_another_assignor_is_refused_unchanged(first, second):
+    stage = Stage([offering(*first), offering(*second)])
+    before = stage.house.log_of("g")
+
+    response = stage.start()
+    stage.finish()
+
+    assert (ResetState.UNSUPPORTED, before) == (response.state, stage.house.log_of("g"))
+    assert "the assignor 'faust'" in response.reason
+
+
+def test_a_reset_is_cancelled_before_it_changes_an_assignment_of_an_assignor_that_arrives_late():
+    class Late(offering("faust", "range")):
+        def adopt(self, assignment):
+            assert assignment_of(t=ALL) == assignment
+            super().adopt(assignment)
+
+    stage = Stage(KINDS["eager"])
+    stage.start()
+    former, stage.members = stage.members, [Late(stage, "c")]
+    stage.run(1)
+    for member in former:
+        member.leave()
+
+    status = stage.finish()
+
+    assert (ResetState.CANCELLED, BEFORE) == (status.state, stage.positions())
+    assert "the assignor 'faust'" in status.reason
+
+
+def test_a_reset_is_cancelled_if_a_member_offers_another_assignor_before_the_revocation_begins():
+    stage = Stage(KINDS["eager"], committed=[0, 1, 2])  # the revocation waits for a commit in partition 3
+    assert ResetState.REVOKING == stage.start(never_written=[3], settle=False).state
+    stage.members.append(late := offering("range", "faust")(stage, "c"))
+    late.step()
+
+    status = stage.finish()
+
+    assert (ResetState.CANCELLED, OLD) == (status.state, stage.positions()[0])
+    assert "the assignor 'faust'" in status.reason
+
+
 @pytest.mark.parametrize(
     ("action", "offsets", "reset_id", "error"),
     [
         (3, {0: 1}, 1, E.INVALID_REQUEST),
         (ResetAction.START, {0: 1}, 0, E.INVALID_REQUEST),
         (ResetAction.START, {}, 1, E.INVALID_REQUEST),
+        (ResetAction.START, {0: 1, ("t", 0): 2}, 1, E.INVALID_REQUEST),
         (ResetAction.START, {0: -1}, 1, E.INVALID_REQUEST),
         (ResetAction.START, dict.fromkeys(range(own.RESET_PARTITIONS_MAX + 1), 1), 1, E.INVALID_REQUEST),
         (ResetAction.START, {6: 1}, 1, E.UNKNOWN_TOPIC_OR_PARTITION),
@@ -461,6 +518,15 @@ def test_offset_0_does_not_replace_a_commit_that_is_being_written():
     stage.start(never_written=[3])
 
     assert BEFORE == stage.offsets()
+
+
+def test_offset_0_is_committed_although_an_open_transaction_has_an_offset():
+    stage = Stage(KINDS["consumer"], committed=[1, 2, 3])
+    commit_in_transaction(stage.house, OLD)
+
+    ask(stage.house, ResetAction.START, {1: NEW}, never_written=[0])
+
+    assert 0 == stage.offsets()[0]
 
 
 def test_during_a_rebalance_all_subscribed_partitions_count_as_assigned():
@@ -791,6 +857,20 @@ def test_a_reset_whose_write_is_slow_is_not_reported_as_cancelled(monkeypatch):
     commit(*held.pop())
     house.settle()
     assert ResetState.WRITTEN == ask(house, ResetAction.STATUS, {}).state
+
+
+def test_a_reset_whose_coordinator_stops_during_the_write_is_logged_as_unconfirmed(monkeypatch, caplog):
+    caplog.set_level("INFO")
+    house, held = consumer_house(), []
+    house.commit("g", {("t", 0): OLD})
+    monkeypatch.setattr(GroupOffsets, "commit", lambda *arguments: held.append(arguments))
+    ask(house, ResetAction.START, {0: NEW})
+    assert held
+
+    house.groups.stop()
+    house.settle()
+
+    assert 1 == caplog.text.count("offset reset unconfirmed")
 
 
 # -- what the consumers do with the new offset

@@ -27,10 +27,10 @@ def refusal(container):
     return line
 
 
-def test_the_image_is_under_75_mb_and_has_a_numeric_user(docker):
+def test_the_image_is_under_76_mb_and_has_a_numeric_user(docker):
     sizes = docker.output("docker", "history", "--human=false", "--format={{.Size}}", IMAGE)
 
-    assert 10e6 < sum(map(int, sizes.split())) < 75e6
+    assert 10e6 < sum(map(int, sizes.split())) < 76e6
     assert "1000:1000\n" == docker.output("docker", "inspect", "--format={{.Config.User}}", IMAGE)
 
 

@@ -138,6 +138,26 @@ def test_a_broker_whose_volume_is_lost_copies_its_replicas_from_the_others(relea
 
 
 @pytest.mark.long
+def test_a_pod_with_a_new_volume_becomes_ready_and_its_unreplicated_partition_waits_for_a_decision(release):
+    release.kbroker("topic", "create", "single", "--partitions=3", "--replication-factor=1")
+    [lost] = [each["partition"] for each in release.partitions("single") if PODS[each["leader"]] == POD]
+    release.kbroker("produce", "single", f"--partition={lost}", stdin="before\n")
+
+    with nothing_lost_and_no_error(release, POD):
+        release.kubectl("delete", f"pvc/data-{POD}", f"pod/{POD}")
+
+    assert [lost] == [each["partition"] for each in release.partitions("single") if each["leader"] is None]
+    with pytest.raises(CommandFailed, match="accept-loss"):
+        release.test()
+
+    release.kbroker("cluster", "accept-loss", "single", "--yes")
+
+    release.kbroker("produce", "single", f"--partition={lost}", stdin="after\n")
+    assert "after\n" == release.kbroker("consume", "single", "--stop-at-end")
+    release.kbroker("topic", "delete", "single", "--yes")
+
+
+@pytest.mark.long
 def test_the_protocol_between_brokers_changes_in_both_directions_without_a_stop(release):
     with nothing_lost_and_no_error(release, *PODS):
         for protocol, port in (("PLAINTEXT", 9095), ("SSL", 9093)):

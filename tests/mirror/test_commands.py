@@ -119,6 +119,19 @@ def test_a_cut_over_names_all_that_still_uses_the_source_and_opens_nothing(old, 
     assert {"following"} == set(states(mirror).values())
 
 
+def test_a_share_group_follows_the_source_backwards_although_its_start_offset_has_an_epoch(old, new, mirror):
+    old.produce("t", *"abcd")
+    start_share_group(old, "g", 3)
+    mirror.follow()
+    eventually(lambda: new.committed_offsets("g"), equals={("t", 0): 3})
+    mirror.kill()
+    start_share_group(old, "g", 1)
+
+    mirror("promote")
+
+    assert {("t", 0): 1} == new.committed_offsets("g")
+
+
 def test_a_group_that_runs_or_is_ahead_at_the_target_keeps_its_offsets_and_must_be_excluded(old, new, mirror):
     old.produce(old.create_topic("t"), "a", "b", "c")
     mirror("follow", "--once")

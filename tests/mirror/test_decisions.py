@@ -2,10 +2,13 @@
 
 import itertools
 import shlex
+from types import SimpleNamespace
 from uuid import UUID
 
+import msgspec
 import pytest
 
+from kbroker.client.admin import groups
 from kbroker.config.topic_state import MIRROR_SOURCE, RESTORE_SOURCE
 from kbroker.mirror import batches, offsets, promotion_record, reports, selection, topics
 from kbroker.mirror.batches import Diverged, batches_in
@@ -13,11 +16,12 @@ from kbroker.mirror.group_facts import Choice, GroupFacts, Kind, Offset, Positio
 from kbroker.mirror.promotion_record import AtSource, Movement, Record, RecordedGroup
 from kbroker.mirror.reports import Extent, Freshness, TopicFacts
 from kbroker.mirror.selection import Selection, WrongPattern
-from kbroker.mirror.target_only import Copied, group_report
+from kbroker.mirror.target_only import Copied, _group_reports, group_report
 from kbroker.mirror.topics import Action, Topic
-from kbroker.mirror.written_offsets import Written
+from kbroker.mirror.written_offsets import PREFIX, Written
 from kbroker.model import uuid_text
 from kbroker.protocol.markers import COMMIT
+from kbroker.protocol.messages.groups import ListedGroup
 from kbroker.protocol.messages.own import RESTORED_PRODUCER
 from kbroker.protocol.records import build_batch, record
 from tests.support.points import batch_at, in_transaction, marker_at
@@ -275,6 +279,24 @@ def test_a_groups_offsets_are_compared_with_the_times_of_the_copies_that_may_hol
     report = group_report("g", {AT: Written(5, 5, changed_ms=20, read_ms=30, is_capped=False)}, copies, 7030)
 
     assert (7, ["lagging", "older"], ["newer"]) == (report.age_seconds, report.ahead_of, report.behind)
+
+
+async def test_an_entry_without_a_committed_offset_does_not_hide_that_a_group_is_ahead_of_a_topic():
+    entry = msgspec.json.encode(Written(5, 5, changed_ms=20, read_ms=30, is_capped=False)).decode()
+    committed = {
+        "g": {AT: groups.Committed(5, "", -1)},
+        f"{PREFIX}g": dict.fromkeys([AT, ("results", 0)], groups.Committed(5, entry, -1)),
+    }
+
+    async def call(ask, group=None):
+        listed = [ListedGroup(group_id=name) for name in committed]
+        return listed if ask is groups.list_groups else committed[group]
+
+    copies = dict.fromkeys(["t", "results"], Copied(caught_up_ms=10, was_lagging=True, transaction_ms=None))
+
+    [report] = await _group_reports(SimpleNamespace(call=call), Selection(), copies, 7030)
+
+    assert ["results"] == report.ahead_of
 
 
 @pytest.mark.parametrize("pattern", [r".*\.customers", ".*internal", "a|b", "^a$", "[^a]*", "a b", "a.+"])

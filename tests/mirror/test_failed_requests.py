@@ -5,26 +5,30 @@ from contextlib import contextmanager
 
 import pytest
 
+from kbroker.client.errors import Silent
 from kbroker.config.topic_state import MIRROR_SOURCE, TopicState, mirror_mark
 from kbroker.mirror import copier, following, promotion
 from kbroker.protocol.messages.configs import IncrementalAlterConfigsRequest
+from tests.support import failing_requests
 from tests.support.failing_requests import How, each_failure, in_each_way
 from tests.support.inside import Broker
 from tests.support.mirrors import begin, commit, consumer, join, run, transactional
 
-pytestmark = pytest.mark.slow
+# A test runs a command once for each of its requests, which takes minutes on a busy machine.
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
 TOPICS = "t", "u"
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch):
-    """Let the mirror wait for nothing, and give up a partition at its first error."""
+def impatient(monkeypatch, request):
+    """Let the mirror wait for nothing, and give up a partition at its first error unless a request is lost once."""
     monkeypatch.setattr(promotion, "QUIET_SECONDS", 0)
     monkeypatch.setattr(following, "SETTLE_SECONDS", 0)
     monkeypatch.setattr(copier, "BUSY_SECONDS", 0.005)
     monkeypatch.setattr(copier, "REPORT_SECONDS", 0)
-    monkeypatch.setattr(copier, "GIVE_UP_SECONDS", 0)
+    if request.node.callspec.params.get("how") is not How.LOST:
+        monkeypatch.setattr(copier, "GIVE_UP_SECONDS", 0)
 
 
 @pytest.fixture
@@ -78,13 +82,13 @@ def test_a_cut_over_opens_no_topic_before_all_records_and_offsets_are_copied(old
             if is_open:
                 assert complete == (records(new), new.committed_offsets("g"))
             if done.exit_code:
-                assert (1, True) == (done.exit_code, bool(failure.request))
+                assert (1, True) == (done.exit_code, failure.may_end_command)
                 mirror("promote")
             assert ([*TOPICS], *complete) == (opened(new), records(new), new.committed_offsets("g"))
 
 
 @pytest.mark.parametrize("how", [How.REJECTED, How.NO_RESPONSE], ids=lambda how: how.name.lower())
-def test_a_cut_over_fails_if_its_last_comparison_fails_or_finds_a_late_write(old, how):
+def test_a_cut_over_fails_if_its_last_comparison_fails_or_finds_a_late_write(old, how, monkeypatch):
     def write_while_closing(request):
         if isinstance(request, IncrementalAlterConfigsRequest) and not late:
             values = [each.value for each in request.resources[0].configs if each.name == MIRROR_SOURCE]
@@ -92,6 +96,7 @@ def test_a_cut_over_fails_if_its_last_comparison_fails_or_finds_a_late_write(old
                 late.extend(old.produce("u", "late", partition=1))
                 failure.is_counting = True
 
+    monkeypatch.setattr(failing_requests, "Disconnected", Silent)  # a broken connection would be retried
     run(old, "group", "delete", "g")  # a group that cannot be compared would fail the cut-over too
     said = []
     for failure in each_failure(how):
@@ -139,7 +144,7 @@ def test_a_topic_whose_copy_fails_midway_stays_closed_and_is_finished_later(old,
             if not done.exit_code:
                 assert ([*TOPICS], {("t", 0): 1}) == (is_open, new.committed_offsets("g"))
                 continue
-            assert (1, True) == (done.exit_code, bool(failure.request))
+            assert (1, True) == (done.exit_code, failure.may_end_command)
             again = mirror("copy", code=1 if is_open else 0)
             assert is_open == re.findall(r"the topic (\w+) is an earlier copy", again.stderr)
             assert ([*TOPICS], records(old)) == (opened(new), records(new))
@@ -155,7 +160,7 @@ def test_a_forced_promotion_succeeds_only_with_all_topics_open_and_their_transac
                 done = run(new, "mirror", "promote", "--force", code=None)
 
             if done.exit_code:
-                assert (1, True, "") == (done.exit_code, bool(failure.request), done.stdout)
+                assert (1, True, "") == (done.exit_code, failure.may_end_command, done.stdout)
                 run(new, "mirror", "promote", "--force")
             else:
                 assert ([*TOPICS], True) == (

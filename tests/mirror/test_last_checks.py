@@ -9,8 +9,9 @@ import pytest
 from kbroker.cli import common
 from kbroker.cli.terminal import questions
 from kbroker.client import tasks
+from kbroker.client.admin import topics_and_configs
 from kbroker.client.errors import ClientError
-from kbroker.mirror import following, marks, promotion, side
+from kbroker.mirror import following, marks, promotion
 from kbroker.mirror.group_sync import GroupSync
 from tests.support.mirrors import begin, commit, consumer, join, run, states, transactional, values
 from tests.support.waiting import LIMIT_S
@@ -85,8 +86,7 @@ def test_topics_partitions_and_groups_in_several_requests_are_all_promoted(
 ):
     for module, limit in (
         (promotion, "PARTITIONS_AT_ONCE"),
-        (marks, "TOPICS_PER_REQUEST"),
-        (side, "TOPICS_PER_REQUEST"),
+        (topics_and_configs, "NAMES_PER_REQUEST"),
         (tasks, "AT_ONCE"),
     ):
         monkeypatch.setattr(module, limit, 2)

@@ -8,7 +8,7 @@ import pytest
 from kbroker.client.admin import topics_and_configs
 from kbroker.client.errors import ClientError
 from kbroker.config.topic_state import MIRROR_GROUPS
-from kbroker.mirror import marks, promotion_record
+from kbroker.mirror import promotion_record
 from tests.support.mirrors import commit, consumer, join, paste, run, states, values
 
 pytestmark = pytest.mark.slow
@@ -144,7 +144,7 @@ def test_a_first_promotion_that_has_opened_only_some_topics_is_finished_without_
         old.produce(topic, "a")
     commit(old, "g", 1)
     with monkeypatch.context() as patched:
-        patched.setattr(marks, "TOPICS_PER_REQUEST", 1)
+        patched.setattr(topics_and_configs, "NAMES_PER_REQUEST", 1)
         patched.setattr(topics_and_configs, "alter_topics", fail_to_open)
         mirror("promote", code=1)
 

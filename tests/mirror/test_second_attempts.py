@@ -456,7 +456,7 @@ def test_a_denied_topic_does_not_keep_later_ones_from_recording_a_promotion(old,
         old.produce(topic, "a")
     commit(old, "g", 1)
     mirror("promote", "--exclude", "results")
-    monkeypatch.setattr(marks, "TOPICS_PER_REQUEST", 1)
+    monkeypatch.setattr(topics_and_configs, "NAMES_PER_REQUEST", 1)
     monkeypatch.setattr(topics_and_configs, "alter_topics", deny)
 
     assert "not all promoted topics have a record" in mirror("promote", "--topic", "results").stderr

@@ -31,7 +31,7 @@ def test_kio_reads_what_we_write_and_we_read_what_kio_writes(key, kind):
         assert ((key, version, kind) in UNKNOWN_TO_KIO) == (entity is None), version
         if entity is None:
             continue
-        random = RandomMessages((key, version, kind))
+        random = RandomMessages((key, version, kind), own_fields=False)
         for message in [cls(), *(random.message(cls, version) for _ in range(SAMPLES))]:
             ours = b"".join(encode(message, version))
             theirs = there_and_back(entity, ours)

@@ -10,7 +10,10 @@ from kbroker.bucket.opening import open_bucket
 from kbroker.bucket.restore import points
 from kbroker.bucket.store import BucketRefused
 from kbroker.cli import main
+from kbroker.client.connection import Connection
 from kbroker.config.bucket_url import parse_bucket_url
+from kbroker.errors import ErrorCode
+from kbroker.protocol.messages.own import DescribeHistoryRequest, DescribeHistoryResponse, HistoryFork
 from kbroker.testing import Broker, Cluster
 from tests.registry.instances import instances
 from tests.support.registry import record
@@ -65,6 +68,23 @@ async def test_each_restore_skips_even_if_its_point_knows_no_id_of_the_one_befor
 
     with Broker(kbroker_restore_url=second, kbroker_restore_at=earlier) as broker:
         assert [200_002] == await register(broker, "c")
+
+
+@pytest.mark.slow
+async def test_an_error_response_is_not_taken_for_a_cluster_that_was_never_restored(monkeypatch):
+    responses = [
+        DescribeHistoryResponse(error_code=ErrorCode.REQUEST_TIMED_OUT),
+        DescribeHistoryResponse(forks=[HistoryFork(history_id=1)]),
+    ]
+
+    async def failing_once(connection, request, ask=Connection.ask, **options):
+        if isinstance(request, DescribeHistoryRequest):
+            return responses.pop(0)
+        return await ask(connection, request, **options)
+
+    with Broker() as broker:
+        monkeypatch.setattr(Connection, "ask", failing_once)
+        assert [100_001] == await register(broker, "a")
 
 
 @pytest.mark.slow

@@ -292,6 +292,13 @@ def test_a_topic_of_one_broker_follows_the_clusters_growth(brokers, replicas, in
     assert fixes == [each.fix for each in faults]
 
 
+async def test_the_controller_may_add_replicas_to_a_topic_that_a_registry_has_created(broker):
+    async with instances(broker, "schemas") as start:
+        await start()
+
+    assert broker.call(lambda node: node.cluster.state.topics["schemas"].follows_cluster)
+
+
 @pytest.mark.long
 async def test_three_replicas_in_sync_raise_the_minimum():
     with Cluster(3) as cluster:

@@ -1,6 +1,7 @@
 """A topic from Confluent 8 or Karapace: its settings, its schemas, and the check of them after a start."""
 
 import json
+import os
 from base64 import b64decode
 
 import pytest
@@ -124,6 +125,19 @@ def test_a_check_that_cannot_run_is_logged_and_blames_no_subject(broker, topic_w
         assert "exited with status 3" in registry.log()
         assert "cannot be used" not in registry.log()
         assert ["fine"] == registry.api.get("/subjects")
+
+
+def test_a_check_whose_parser_is_not_installed_does_not_count_as_done(broker, topic_with, tmp_path):
+    topic = topic_with(version("proto", 1, 1, 'syntax = "proto3"; message A {}', schemaType="PROTOBUF"))
+    (tmp_path / "sitecustomize.py").write_text(
+        "import sys\nif 'check_process' in ' '.join(sys.orig_argv): sys.modules['google.protobuf'] = None\n"
+    )
+    path = os.pathsep.join(filter(None, [str(tmp_path), os.environ.get("PYTHONPATH")]))
+
+    with RegistryProcess(broker.bootstrap_servers, "--topic", topic, PYTHONPATH=path) as registry:
+        eventually(lambda: "checked" in registry.log(), "the end of the check")
+
+        assert "stored schemas not checked" in registry.log()
 
 
 def test_confluents_defaults_for_all_contexts_are_the_lowest_layer(broker, topic_with):

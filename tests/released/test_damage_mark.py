@@ -19,7 +19,6 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.slow
 
 NAME = "15/damage-mark/killed"
-KAFKA_STORAGE_ERROR = 56
 
 
 def test_the_damaged_batch_that_a_release_found_is_not_sent(tmp_path):
@@ -31,7 +30,8 @@ def test_the_damaged_batch_that_a_release_found_is_not_sent(tmp_path):
         response = wire.ask(FETCH, 11, max_bytes=FETCH_BYTES, session_epoch=-1, topics=topics)
         around = [*batches(wire, ("orders", 0), 0, 1), *batches(wire, ("orders", 0), 2, 3)]
 
-    assert KAFKA_STORAGE_ERROR == response.responses[0].partitions[0].error_code
+    [part] = response.responses[0].partitions
+    assert (0, 3, b"") == (part.error_code, part.high_watermark, part.records)
     assert [0, 2] == [each.base_offset for each in around]
 
 

@@ -56,16 +56,18 @@ class Wire:
         out = io.BytesIO()
         entity_writer(type(header))(out, header)
         entity_writer(type(request))(out, request)
-        frame = out.getvalue()
-        self._socket.sendall(len(frame).to_bytes(4, "big") + frame)
-
-        size = int.from_bytes(self._take(4), "big")
-        received = self._take(size)
+        received = self.exchange(out.getvalue())
+        size = len(received)
         response = load_response_schema(key, version)
         _, used = entity_reader(response.__header_schema__)(received, 0)
         found, rest = entity_reader(response)(received, used)
         assert size == used + rest, f"{size - used - rest} bytes too many"
         return found
+
+    def exchange(self, request: bytes) -> bytes:
+        """Send an encoded request with its header, and return the encoded response."""
+        self._socket.sendall(len(request).to_bytes(4, "big") + request)
+        return self._take(int.from_bytes(self._take(4), "big"))
 
     def _take(self, size: int) -> bytes:
         taken = self._responses.read(size)

@@ -36,7 +36,7 @@ from kbroker.registry.site import Site
 from kbroker.security.sasl.jwks import read_keys
 from kbroker.testing import Broker
 from kbroker.testing.applying import cluster_at
-from kbroker.testing.secured_client import Connector
+from kbroker.testing.client_thread import operations_for
 from kbroker.testing.user import client_config_for
 from kbroker.tracing.export import SpanExport
 from kbroker.web.listening import listen
@@ -147,12 +147,14 @@ def chart_script(at):
         kube["request"]("nodes")
 
 
-def fixture_methods(at):
-    Connector(at.access).connect(at.address)
+async def fixture_methods(at):
+    target = {"brokers": [(0, at.address)], "login": [at.ca, LOGIN.mechanism, LOGIN.user, LOGIN.password]}
+    async with aclosing(operations_for(target).client) as client:
+        await client.contact()
 
 
 async def fixture_apply(at):
-    async with aclosing(cluster_at(at.servers, None, at.access)) as cluster:
+    async with aclosing(cluster_at(at.servers, at.access)) as cluster:
         await cluster.contact()
 
 
@@ -228,7 +230,7 @@ def test_every_module_that_creates_a_tls_context_or_turns_the_host_check_off_is_
         "kbroker/security/tls_trials.py",  # handshakes in memory
         "kbroker/security/watched_tls.py",  # connections between brokers
         "kbroker/testing/applying.py",
-        "kbroker/testing/secured_client.py",
+        "kbroker/testing/cluster_operations.py",
         "kbroker/testing/user.py",
     } == {str(path.relative_to(ROOT)) for path in sources if pattern.search(path.read_text())}, (
         "add it to CLIENTS"

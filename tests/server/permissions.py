@@ -23,6 +23,8 @@ from kbroker.protocol.messages import (
     streams_groups,
     topics,
     transactions,
+    trash,
+    trash_offsets,
 )
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import Operation, Resource
@@ -288,6 +290,19 @@ _OF_TOPICS = [
         "groups",
         lists=_group,
     ),
+    Row(
+        27550,
+        "DESCRIBE TOPIC",
+        lambda _, at: trash.DescribeTrashRequest(topics=[at.name], with_existing=True),
+        lists=_topic,
+    ),
+    Row(27551, "ALTER CLUSTER, READ TOPIC", lambda _, at: trash.ReadTrashRequest(topic_id=at.id), "topic"),
+    Row(
+        27552,
+        "DELETE TOPIC",
+        lambda _, at: trash.PurgeTrashRequest(topics=[trash.PurgedTopic(topic_id=at.id, starts=[0])]),
+        or_cluster="DELETE",
+    ),
 ]
 _OF_CONFIGS = [
     *_config_rows(ResourceType.TOPIC, "TOPIC", _topic, "retention.ms", "100000000"),
@@ -299,6 +314,13 @@ _OF_CONFIGS = [
     *_mark_rows(MIRROR_SOURCE, "following a b"),
 ]
 _OF_GROUPS = [
+    Row(
+        27554,
+        "DELETE GROUP",
+        lambda _, at: trash_offsets.PurgeDeletedGroupsRequest(
+            groups=[trash_offsets.PurgedGroup(group_id=at.group)]
+        ),
+    ),
     Row(8, _READ_BOTH, commit),
     Row(9, _DESCRIBE_BOTH, fetch_offsets),
     Row(

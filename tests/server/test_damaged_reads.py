@@ -8,6 +8,8 @@ from confluent_kafka import Producer
 
 from kbroker.cli import main
 from kbroker.errors import ErrorCode
+from kbroker.protocol.messages import OWN_SOFTWARE
+from kbroker.protocol.messages.api_versions import ApiVersionsRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.own import DescribeDamageRequest
 from kbroker.protocol.records import split_batches
@@ -48,17 +50,30 @@ def broker(tmp_path_factory):
         yield restarted
 
 
+each_software = pytest.mark.parametrize(
+    "software, error", [(OWN_SOFTWARE, ErrorCode.KAFKA_STORAGE_ERROR), ("apache-kafka-java", 0), (None, 0)]
+)
+
+
+def connected(broker, software):
+    client = RawClient(address_of(broker.bootstrap_servers))
+    if software is not None:
+        client.ask(ApiVersionsRequest(client_software_name=software, client_software_version="1"), 3)
+    return client
+
+
+@each_software
 @pytest.mark.parametrize("topic", ["orders", "compacted"])
 @pytest.mark.parametrize("isolation_level", [0, 1])
-def test_a_fetch_gets_the_batches_around_the_damaged_one(broker, topic, isolation_level):
+def test_a_fetch_gets_the_batches_around_the_damaged_one(broker, topic, isolation_level, software, error):
     def fetched(offset):
         request = fetch_request(topic, offset, isolation_level=isolation_level)
         [part] = client.ask(request, 12).responses[0].partitions
         batches = split_batches(memoryview(bytearray(part.records or b"")))
         return part.error_code, [each.base_offset for each in batches]
 
-    with RawClient(address_of(broker.bootstrap_servers)) as client:
-        assert [(0, [0]), (ErrorCode.KAFKA_STORAGE_ERROR, []), (0, [2])] == list(map(fetched, range(3)))
+    with connected(broker, software) as client:
+        assert [(0, [0]), (error, []), (0, [2])] == list(map(fetched, range(3)))
 
 
 def test_only_a_reader_of_the_topic_learns_where_the_damage_ends(broker):
@@ -75,21 +90,20 @@ def test_only_a_reader_of_the_topic_learns_where_the_damage_ends(broker):
     assert (-1, 2) == (denied, allowed)
 
 
-def test_a_fetch_at_the_damaged_batch_waits_for_the_records_of_other_partitions(broker):
-    other = broker.create_topic("beside-fetch")
+@each_software
+def test_a_fetch_at_the_damaged_batch_waits_for_the_records_of_other_partitions(broker, software, error):
+    other = broker.create_topic(f"beside-{software}")
     request = fetch_request("orders", 1, max_wait_ms=60_000)
     request.topics += fetch_request(other).topics
 
-    with RawClient(address_of(broker.bootstrap_servers)) as client:
+    with connected(broker, software) as client:
         client.send(request, 12)
         broker.produce(other, b"later")
         parts = [each.partitions[0] for each in client.receive().responses]
         [expired] = client.ask(fetch_request("orders", 1, max_wait_ms=10), 12).responses[0].partitions
 
-    assert [(ErrorCode.KAFKA_STORAGE_ERROR, False), (0, True)] == [
-        (each.error_code, bool(each.records)) for each in parts
-    ]
-    assert ErrorCode.KAFKA_STORAGE_ERROR == expired.error_code
+    assert [(error, False), (0, True)] == [(each.error_code, bool(each.records)) for each in parts]
+    assert (error, -1 if error else 3) == (expired.error_code, expired.high_watermark)
 
 
 def test_a_share_group_stops_at_the_damaged_batch_until_it_is_reset(broker):

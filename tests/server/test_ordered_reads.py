@@ -92,9 +92,9 @@ def test_a_large_read_does_not_wait(house, wire, monkeypatch):
     assert 0 == waiting_reads(house)
 
 
-def test_the_apis_that_list_or_describe_are_reads_and_four_more():
+def test_the_apis_that_list_or_describe_are_reads_and_five_more():
     is_read = {NAMES[key][1]: api.is_read for key, api in (APIS | OWN_APIS).items()}
     by_name = {name for name in is_read if name.startswith("List") or "Describe" in name}
 
-    others = {"Metadata", "FindCoordinator", "OffsetFetch", "OffsetForLeaderEpoch"}
+    others = {"Metadata", "FindCoordinator", "OffsetFetch", "OffsetForLeaderEpoch", "ReadTrash"}
     assert by_name | others == {name for name in is_read if is_read[name]}

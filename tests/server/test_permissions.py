@@ -41,6 +41,8 @@ FIELDS = {"TOPIC": ("name", "id"), "GROUP": ("group",), "TRANSACTIONAL_ID": ("pr
 EVERYTHING = [allow("ALL", each, CLUSTER_NAME if each == "CLUSTER" else "*") for each in DENIALS]
 # These checks need more than a row can express.
 TESTED_SEPARATELY = {
+    ("DescribeSavedOffsets", "GROUP"),  # tests/cli/trash/test_groups.py
+    ("DescribeSavedOffsets", "TOPIC"),
     ("InitProducerId", "TOPIC"),  # below
     ("DescribeRetries", "TOPIC"),  # tests/share/test_retries.py
     ("DescribeDamage", "TOPIC"),  # test_damaged_reads.py

@@ -93,6 +93,23 @@ def test_the_records_of_a_large_session_are_released_when_its_connection_ends(se
     assert [(0, 2, 2)] == queue.worker().take()
 
 
+def test_a_fetch_reports_that_its_acknowledgement_was_refused_and_delivers_the_record_again(serve):
+    _, queue = serve()
+    queue.produce(2)
+    anne = queue.worker()
+    anne.take()
+    assert E.NONE == anne.acknowledge((1, 1, RELEASE))
+
+    anne.send_fetch((1, 1, ACCEPT))
+
+    [partition] = anne.client.receive().responses[0].partitions
+    assert E.INVALID_RECORD_STATE == partition.acknowledge_error_code
+    assert ([1], True) == (
+        [each.first_offset for each in partition.acquired_records],
+        len(partition.records) > 0,
+    )
+
+
 def test_members_and_unacknowledged_gaps_outlive_a_restart(serve):
     broker, queue = serve()
     queue.produce(6)

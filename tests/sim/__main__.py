@@ -15,7 +15,7 @@ from functools import partial
 
 from tests.sim.faults.damage import FILE_WEIGHTS, MOMENTS
 from tests.sim.faults.kinds import ALL, BUCKET, GROUPS, KINDS, NEED_FSYNC, STAYING, kinds_named
-from tests.sim.runs import backup, histories, idle, mistakes, overload, resets, retention, tiering
+from tests.sim.runs import backup, histories, idle, mistakes, overload, resets, retention, tiering, trash
 from tests.sim.runs.run import (
     FAULT_SECONDS,
     IDLE_SHARE,
@@ -56,6 +56,9 @@ def main() -> int:
         run, kinds = overload.run_seed, ()
     if given.retention:
         run, kinds = retention.run_seed, ()
+    if given.trash:
+        run, kinds = partial(trash.run_seed, fault_seconds=given.seconds or trash.FAULT_SECONDS), trash.KINDS
+        staying = 0
     tiered = mistakes if given.mistakes else tiering if given.tiering else None
     if tiered is not None:
         run, kinds = partial(tiered.run_seed, fault_seconds=given.seconds or tiered.FAULT_SECONDS), ()
@@ -78,6 +81,7 @@ def main() -> int:
     more = (
         histories.WORK * given.histories + retention.WORK * given.retention + (tiered.WORK if tiered else [])
     )
+    more += trash.WORK * given.trash
     if kinds == ALL:
         more += UNSYNCED_WORK * (given.unsynced > 0) + idle.WORK * (given.idle > 0)
         more += resets.WORK * (given.resets > 0)
@@ -185,6 +189,7 @@ def _arguments() -> argparse.Namespace:
         action="store_true",
         help="tiered topics, and an operator who makes mistakes and undoes them",
     )
+    add("--trash", action="store_true", help="delete topics and records, and restore or purge them")
     add("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
     given = parser.parse_args()
     if min(given.seeds, given.jobs) < 1:

@@ -3,7 +3,7 @@
 from contextlib import contextmanager
 
 from kbroker.bucket import layout
-from kbroker.protocol.messages.own import CreateRestorePointRequest, DescribeBackupRequest
+from kbroker.protocol.messages.own import AcceptLossRequest, CreateRestorePointRequest, DescribeBackupRequest
 from tests.sim.checks.points import Saved
 from tests.sim.cluster import SimCluster
 from tests.sim.world.bucket import URL
@@ -36,6 +36,20 @@ def backed_up(size=1, options=None, **topic):
 def write(sim, *values, topic="t", partition=0, key=None):
     for value in values:
         sim.wait(sim.client.produce(topic, partition, value, key=key))
+
+
+def accept_loss(sim, *topics):
+    """Do what `kbroker cluster accept-loss` does, and return the topics that had a loss."""
+    return sim.wait(sim.client.ask_controller(AcceptLossRequest(topics=list(topics)))).topics
+
+
+def start_on_used_prefix(sim, broker):
+    """Start a single broker whose prefix another cluster uses. Its first startup has no bucket, or it would be refused."""
+    broker.options["kbroker.bucket.url"] = ""
+    sim.start(broker)
+    sim.stop(broker)
+    broker.options["kbroker.bucket.url"] = URL
+    sim.start(broker)
 
 
 def status(sim):

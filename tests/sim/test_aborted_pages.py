@@ -97,9 +97,10 @@ def test_a_leader_whose_index_vanishes_is_repaired_and_shows_no_aborted_record()
         leader = sim.leader_of("t")
         leader.remove(leader.files("t-0/*.txnindex")[0])
 
-        assert expected == scene.committed()
+        assert [] == scene.committed()  # a consumer gets no records and no error until another replica leads
         assert leader.lines("log damaged")
         sim.run(10)
+        assert expected == scene.committed()
         assert expected == scene.committed(at=leader)
 
 

@@ -96,6 +96,15 @@ def test_only_a_fetch_of_an_unknown_partition_writes_to_the_metadata_log(sim, fo
     assert index + 1 == broker.applied_index
 
 
+def test_a_fetch_for_an_unknown_topic_gets_no_offset_and_no_error(sim, coordinator):
+    topic = offsets.OffsetFetchRequestTopic(name="unknown", partition_indexes=[0])
+    request = offsets.OffsetFetchRequest(group_id="g", topics=[topic])
+
+    [partition] = sim.wait(sim.client.ask(coordinator, request)).topics[0].partitions
+
+    assert (0, -1) == (partition.error_code, partition.committed_offset)
+
+
 def test_a_failure_to_catch_up_adds_no_error(sim, follower, monkeypatch):
     group, broker = follower
     monkeypatch.setattr(type(broker.node.cluster), "barrier", lambda log, done: None)

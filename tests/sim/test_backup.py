@@ -19,7 +19,18 @@ from kbroker.protocol.records import build_batch, record
 from kbroker.replication import cleaner
 from kbroker.share import records as share_records
 from tests.sim import share_scene
-from tests.sim.backups import OPTIONS, RARELY, SWEEPING, backed_up, next_point, saved, status, swept, write
+from tests.sim.backups import (
+    OPTIONS,
+    RARELY,
+    SWEEPING,
+    backed_up,
+    next_point,
+    saved,
+    start_on_used_prefix,
+    status,
+    swept,
+    write,
+)
 from tests.sim.checks.points import Saved, garbage_in, point_in, point_numbers
 from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
@@ -720,7 +731,7 @@ def test_a_broker_with_another_bucket_or_none_is_named(url, why):
 def test_a_broker_for_which_the_url_names_another_place_is_named():
     with SimCluster(4, voters=3, options=OPTIONS) as sim:
         sim.start()
-        sim[3].node.services.backup.participant._context.bucket.objects = {}
+        sim[3].node.services.backup.participant._context.bucket._bucket.objects = {}
         sim.wait(sim.client.create_topic("t", replicas=[[3]]))
         write(sim, b"elsewhere")
         sim.run(3)
@@ -736,7 +747,7 @@ def test_a_second_cluster_neither_writes_nor_deletes_below_the_prefix():
         sim.start(sim[0])
         saved(sim)
 
-        sim.start(sim[1])
+        start_on_used_prefix(sim, sim[1])
         sim.run(10)
 
         assert {"list", "get"} == {

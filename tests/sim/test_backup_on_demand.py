@@ -5,7 +5,7 @@ import pytest
 from kbroker.bucket import layout
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.own import CreateRestorePointRequest
-from tests.sim.backups import OPTIONS, RARELY, ask, backed_up, saved, write
+from tests.sim.backups import OPTIONS, RARELY, ask, backed_up, saved, start_on_used_prefix, write
 from tests.sim.checks.points import Saved, point_numbers
 from tests.sim.cluster import SimCluster
 
@@ -120,7 +120,7 @@ def test_the_prefix_of_another_cluster_is_refused():
     with SimCluster(2, voters=0, options=OPTIONS) as sim:
         sim.start(sim[0])
         saved(sim)
-        sim.start(sim[1])
+        start_on_used_prefix(sim, sim[1])
 
         response = ask(sim, sim[1])
 

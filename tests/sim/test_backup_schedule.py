@@ -116,8 +116,9 @@ def test_a_slow_backup_logs_its_progress_twice_a_minute_until_it_ends():
 
 def test_an_unexpected_error_fails_one_backup_and_the_next_succeeds():
     def break_once(broker, operation, name):
-        sim.store.on_request.clear()
-        raise RuntimeError("a bug")
+        if sim[0].serving:  # the first startup lists the bucket too
+            sim.store.on_request.clear()
+            raise RuntimeError("a bug")
 
     with SimCluster(1, voters=0, options=OPTIONS) as sim, patch.object(sim.scheduler, "fail") as logged:
         sim.store.on_request.append(break_once)

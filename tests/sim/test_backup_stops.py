@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.backups import OPTIONS, RARELY, SWEEPING, ask, backed_up, saved, write
+from tests.sim.backups import OPTIONS, RARELY, SWEEPING, ask, backed_up, saved, start_on_used_prefix, write
 from tests.sim.checks.points import Saved, point_in, point_numbers
 from tests.sim.cluster import SimCluster
 from tests.sim.defects import planted
@@ -308,7 +308,7 @@ def test_a_broker_does_not_wait_for_the_prefix_of_another_cluster():
     with SimCluster(2, voters=0, options=OPTIONS) as sim:
         sim.start(sim[0])
         saved(sim)
-        sim.start(sim[1])
+        start_on_used_prefix(sim, sim[1])
 
         assert seconds_of_stop(sim, sim[1]) < 1
         assert "is used by cluster" in sim[1].lines(WITHOUT)[0]

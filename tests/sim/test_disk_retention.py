@@ -13,7 +13,7 @@ from kbroker.protocol.messages.own import AlterMovesRequest, DescribeMovesReques
 from kbroker.protocol.records import build_batch, record
 from kbroker.replication import deletion_limits
 from kbroker.replication.deletion_limits import may_lose_records
-from kbroker.retention import feedback, survey
+from kbroker.retention import deletions, feedback, survey
 from kbroker.storage.segments.segment import Segment
 from tests.sim.backups import saved
 from tests.sim.checks.cluster_log import StateCheck
@@ -89,6 +89,24 @@ def test_segments_that_were_chosen_before_an_election_are_chosen_again(monkeypat
         sim.until(lambda: replica(sim[2]).log.start)
 
         assert epochs[0] < epochs[-1]
+
+
+def test_a_leader_deletes_nothing_for_a_request_of_an_earlier_leader_epoch():
+    def request_deletion(leader_epoch):
+        asked, responses = deletions.Deletion("t", leader.topic_id, 0, leader_epoch, 5, 0), []
+        calls = sim[2].node.services.disk_retention._deletions._calls
+        calls.call(1, deletions.DELETE_OLDEST, (2, [asked]), responses.extend)
+        sim.run(2)
+        return responses, leader.log.start
+
+    with loaded(3) as sim:
+        former_epoch = replica(sim[0]).leader_epoch
+        sim.stop(sim[0])
+        sim.until(lambda: replica(sim[1]).is_leader)
+        leader = replica(sim[1])
+
+        assert ([False], 0) == request_deletion(former_epoch)
+        assert ([True], 5) == request_deletion(leader.leader_epoch)
 
 
 def test_a_segment_far_larger_than_the_excess_stays_until_the_disk_is_halfway_to_full():

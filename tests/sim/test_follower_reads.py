@@ -7,6 +7,7 @@ import pytest
 
 from kbroker.errors import ErrorCode
 from tests.sim.client import records_in
+from tests.sim.damaged import fill, flip
 from tests.sim.replicated import create, move, replica, until_in_sync, write
 from tests.sim.transactional import SimProducer
 from tests.support.raw_client import fetch_request
@@ -64,6 +65,16 @@ def test_a_follower_outside_the_in_sync_set_refuses(sim, follower):
     sim.until(lambda: not replica(follower).following.in_sync)
 
     assert REFUSED == read(sim, follower, 1)
+
+
+def test_only_a_follower_sends_the_error_for_a_damaged_batch_to_a_stock_client(sim):
+    fill(sim)
+    for broker in sim[0], sim[2]:
+        flip(broker, 5)
+        replica(broker).log.mark_damaged()
+
+    assert ErrorCode.KAFKA_STORAGE_ERROR == read(sim, sim[2], 5, rack_id="near", min_bytes=0)
+    assert [] == read(sim, sim[0], 5, min_bytes=0)
 
 
 def test_a_follower_without_a_lease_refuses(sim, follower):

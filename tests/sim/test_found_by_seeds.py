@@ -539,7 +539,7 @@ def test_a_follower_catches_up_after_a_power_cut_kept_the_epochs_of_lost_records
 
 def test_a_follower_rejoins_if_an_older_log_start_is_saved_after_it_dropped_its_log(sim):
     leader, follower = sim[0], sim[1]
-    replicated.create(sim)
+    replicated.create(sim, kbroker_trash_keep_ms=0)  # or else the slow write is that of the trash
     first = replicated.write(sim, b"deleted first")
     sim.run(1)
     replica, results = replicated.replica(follower), follower.threads.results

@@ -125,7 +125,7 @@ def test_a_topic_that_was_deleted_while_its_broker_was_away_stays_deleted(sim, s
     sim.run(1)
 
     assert [{}] * 3 == [each.state.topics for each in sim.brokers]
-    assert [] == folders(sim[1], "orders")
+    assert folders(sim[1], "-trash") == folders(sim[1], "orders")
 
 
 def test_records_without_a_topic_id_are_put_aside_although_their_topic_is_gone(sim):

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from kbroker.cluster import snapshot
+from kbroker.cluster import features, snapshot
 from kbroker.cluster.parts import lost_partitions
 from kbroker.cluster.state import ClusterState
 from kbroker.protocol.messages.own import AcceptLossRequest, DescribeLostPartitionsRequest
@@ -12,6 +12,12 @@ from tests.sim.backups import SWEEPING, backed_up, saved, swept, write
 from tests.sim.checks.points import Saved
 
 EVENT = "only replicas are lost"
+
+
+@pytest.fixture
+def before_offline_losses(monkeypatch):
+    """Run the brokers at the last feature level at which an empty replica leads, so that it can be lost again."""
+    monkeypatch.setattr(features, "LEVEL", features.OFFLINE_LOSSES - 1)
 
 
 def losses(sim):
@@ -46,6 +52,7 @@ def test_only_the_unreplicated_partitions_of_a_new_disk_are_reported_also_after_
         assert [] == losses(sim)
 
 
+@pytest.mark.usefixtures("before_offline_losses")
 def test_the_named_point_has_what_only_partial_points_have_saved_also_after_a_second_loss():
     with backed_up(5, replicas=[[2], [4]]) as sim:
         write(sim, b"early")
@@ -85,6 +92,7 @@ def advised(sim):
     return {each[2]: Saved(sim.store.objects, int(each[1])).values("t") for each in found}
 
 
+@pytest.mark.usefixtures("before_offline_losses")
 def test_a_second_loss_gets_its_own_command_although_the_first_was_not_accepted():
     with backed_up(3, replicas=[[2]]) as sim:
         lose_each(sim, b"first", b"second")
@@ -100,6 +108,7 @@ def test_a_second_loss_gets_its_own_command_although_the_first_was_not_accepted(
         assert [] == losses(sim)
 
 
+@pytest.mark.usefixtures("before_offline_losses")
 def test_of_too_many_losses_the_first_and_the_last_are_kept(monkeypatch):
     monkeypatch.setattr(lost_partitions, "LOSSES_MAX", 2)
     with backed_up(3, replicas=[[2]]) as sim:
@@ -108,6 +117,7 @@ def test_of_too_many_losses_the_first_and_the_last_are_kept(monkeypatch):
         assert [[b"first"], [b"third"]] == list(advised(sim).values())
 
 
+@pytest.mark.usefixtures("before_offline_losses")
 def test_no_command_is_offered_for_a_point_that_is_swept():
     with backed_up(3, SWEEPING, replicas=[[2]]) as sim:
         write(sim, b"lost")

@@ -127,7 +127,8 @@ def test_the_members_serve_what_is_left_when_all_lack_a_segment_and_start_togeth
 
     lead_again(sim)
 
-    assert VALUES[:base] + VALUES[base + 1 :] == sim.wait(sim.client.values("t"))
+    served = [bool(sim.wait(sim.client.fetch("t", 0, offset)).records) for offset in range(not base, 3)]
+    assert [offset != base for offset in range(not base, 3)] == served
     assert all(each.lines("log damaged") and not each.lines("repair begins") for each in sim.brokers)
 
 

@@ -7,7 +7,7 @@ from kbroker.protocol.messages.own import (
     DescribeRefusalsRequest,
     ReuseOffsetsRequest,
 )
-from tests.sim.backups import RARELY, ask, saved, write
+from tests.sim.backups import RARELY, accept_loss, ask, saved, write
 from tests.sim.borrowing import SECOND, restart, restore
 from tests.sim.tiered import (
     archive_of,
@@ -47,7 +47,9 @@ def test_an_only_replica_that_is_lost_goes_on_after_the_last_point(configs, seal
         sim[2].kill()
         sim[2].wipe()
         sim.start(sim[2])
-        sim.run(3)  # the next point comes before the first client
+        sim.run(3)  # the next point comes before the loss is accepted
+        accept_loss(sim)
+        sim.run(3)  # and another one before the first client
 
         assert 11 == next_offset(sim)
         assert [*numbered(sealed), b"new"] == values(sim)
@@ -58,8 +60,9 @@ def test_an_only_replica_that_is_lost_goes_on_after_the_last_point(configs, seal
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_accepted", [False, True])
 @pytest.mark.parametrize("configs", [{}, ONE_SEGMENT | {"retention.ms": "604800000"}])
-def test_a_volume_that_is_mounted_late_brings_its_records_back(configs):
+def test_a_volume_that_is_mounted_late_brings_its_records_back(configs, is_accepted):
     with tiered(3, configs=configs, replicas=[[2]]) as sim:
         write(sim, *numbered(11))
         saved(sim)
@@ -68,8 +71,11 @@ def test_a_volume_that_is_mounted_late_brings_its_records_back(configs):
         sim[2].wipe()
         for _ in range(2):
             sim.start(sim[2])
+            if is_accepted:
+                accept_loss(sim)
             sim.run(5)
-            assert (0, 0) == (ask(sim).error_code, tiers(sim).unsealed_ms)
+            assert 0 == ask(sim).error_code
+            assert not is_accepted or 0 == tiers(sim).unsealed_ms
             sim.stop(sim[2])
 
         sim[2].restore(volume)
@@ -190,7 +196,7 @@ def test_a_recovered_log_goes_on_after_the_point_without_a_request_to_the_bucket
 
 
 @pytest.mark.slow
-def test_an_only_replica_that_a_recovery_has_lost_waits_for_nothing_and_names_the_point():
+def test_an_only_replica_that_a_recovery_has_lost_waits_for_no_bucket_and_names_the_point():
     with tiered(3, replicas=[[2]]) as sim:
         write(sim, *numbered(2))
         ask(sim)
@@ -206,9 +212,11 @@ def test_an_only_replica_that_a_recovery_has_lost_waits_for_nothing_and_names_th
 
         restart(sim, SECOND)
 
-        assert 11 == next_offset(sim)
+        sim.until(sim[0].state.lost_partitions)
         [loss] = sim.wait(sim.client.ask(sim[0], DescribeLostPartitionsRequest())).losses
         assert f"restore {URL} --topic t --point {point} " in loss.restore_command
+        accept_loss(sim)
+        assert 11 == next_offset(sim)
 
 
 def test_a_single_broker_notices_a_folder_that_is_lost_before_its_first_checkpoint_and_seal():
@@ -221,6 +229,7 @@ def test_a_single_broker_notices_a_folder_that_is_lost_before_its_first_checkpoi
 
         restart(sim, URL)
 
+        assert ["t"] == accept_loss(sim)
         assert 11 == next_offset(sim)
 
 
@@ -233,6 +242,7 @@ def test_a_folder_that_is_lost_twice_before_a_checkpoint_gives_out_no_offset_of_
         sim[0].kill()
         sim[0].remove("t-0")
         restart(sim, URL)
+        accept_loss(sim)
 
     options = {"kbroker.journal.bytes": "0", "kbroker.fsync.before.ack": fsync}
     with tiered(options=options, configs=ONE_SEGMENT) as sim:

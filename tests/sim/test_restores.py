@@ -109,7 +109,7 @@ def check_replicas_are_equal(sim):
 )
 def test_a_topic_is_restored_whole_on_all_replicas_though_its_leaders_crash(seed, monkeypatch):
     # One or two extents in a request, so that crashes fall between many requests.
-    monkeypatch.setattr("kbroker.cli.restore.copying.JOINED_BYTES_MAX", 160 if seed % 3 == 2 else 0)
+    monkeypatch.setattr("kbroker.cli.restore.sending.JOINED_BYTES_MAX", 160 if seed % 3 == 2 else 0)
     random, backup = Random(seed), HandMade(bucket=MemoryBucket())
     entries, expected = three_entries(backup)
     with SimCluster(random.choice((3, 5)), seed=seed, voters=3, options=OPTIONS) as sim:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.backups import ask, backed_up, saved, write
+from tests.sim.backups import accept_loss, ask, backed_up, saved, write
 from tests.sim.broker import DATA_DIR
 from tests.sim.checks.points import Saved
 from tests.sim.tiered import numbered, tiered
@@ -52,8 +52,9 @@ def assert_intact(sim):
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_a_returned_folder_is_recovered_although_the_last_stop_was_clean(size):
-    with plain(size) as sim:
+@pytest.mark.parametrize("cluster", [plain, unsealed])
+def test_a_returned_folder_is_recovered_although_the_last_stop_was_clean(cluster, size):
+    with cluster(size) as sim:
         crash_and_start_without_folder(sim)
         sim.stop(sim[0])
 
@@ -69,6 +70,7 @@ def test_a_returned_folder_is_recovered_although_the_last_stop_was_clean(size):
 def test_the_manuals_steps_replace_a_new_folder_with_the_original(cluster, is_checkpointed, size, interim):
     with cluster(size) as sim:
         crash_and_start_without_folder(sim, is_checkpointed=is_checkpointed)
+        accept_loss(sim)
         write(sim, *[b"in the meantime"] * interim)
         saved(sim)
         sim.stop(sim[0])
@@ -86,6 +88,7 @@ def test_a_returned_folder_is_backed_up_again_without_a_new_record():
         sim.stop(sim[0])
         move(sim[0], FOLDER, AWAY)
         sim.start(sim[0])
+        accept_loss(sim)
         assert [] == sim.wait(sim.client.values("t"))
         assert 0 == ask(sim).error_code
         sim.stop(sim[0])

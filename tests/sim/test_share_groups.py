@@ -101,6 +101,19 @@ def test_an_old_leader_can_neither_acknowledge_nor_deliver(scene, does):
         assert {} == sim.wait(scene.anne.fetch(TP, sim[0]))
 
 
+def test_an_old_leader_refuses_the_first_fetch_of_a_group(scene):
+    sim, bob = scene.sim, scene.member("bob", "other")
+    sim[0].node._parts.changes.hold()  # broker 0 goes on leading
+    sim.wait(sim.client.reassign(*TP, [2, 1, 0]))
+    sim.wait(sim.client.elect_preferred(*TP))
+    sim.run(0.2)
+
+    with pytest.raises(KafkaError) as raised:
+        sim.wait(bob.fetch(TP, sim[0]))
+
+    assert E.NOT_LEADER_OR_FOLLOWER == raised.value.code
+
+
 @pytest.mark.parametrize(
     "change",
     [

@@ -1,10 +1,12 @@
 """Brokers that start without an authorizer in a cluster that has ACLs."""
 
 from contextlib import contextmanager
+from unittest.mock import Mock
 
 import pytest
 
 from kbroker.errors import StartError
+from kbroker.node.stored_acls import check_enforced
 from tests.sim.backups import backed_up, saved
 from tests.sim.cluster import SimCluster
 from tests.sim.world.bucket import URL
@@ -101,3 +103,17 @@ def test_a_new_disk_in_a_restored_cluster_does_not_allow_a_start_without_an_auth
 
         with pytest.raises(StartError, match=REFUSAL):
             restart(sim, sim[0], UNSECURED | {"kbroker.restore.url": ""})
+
+
+def test_a_broker_without_the_restore_option_joins_without_an_authorizer_only_during_the_restore():
+    settings = Mock(
+        node_id=1, authorizer_class_name="", kbroker_adopt_without_acls=False, kbroker_restore_url=""
+    )
+    state = Mock(acls=[ACL], brokers={0: Mock()}, is_restoring=True)
+    unmarked = Mock(disk=Mock(exists=lambda path: False))
+
+    check_enforced(settings, state, unmarked)
+
+    state.is_restoring = False
+    with pytest.raises(StartError, match=REFUSAL):
+        check_enforced(settings, state, unmarked)

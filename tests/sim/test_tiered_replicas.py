@@ -120,7 +120,8 @@ def test_a_truncation_of_several_segments_keeps_the_producers_of_offloaded_ones(
         for value in numbered(12):
             sim.wait(sim.client.produce("t", 0, value, acks=1, at=sim[2]))
             sim.run(0.02)
-        sim.until(lambda: sim.leader_of("t") is sim[1])
+        # Until the new leader knows its role, it would accept the batches that the cut has delayed.
+        sim.until(lambda: replica(sim[1]).is_leader)
         sim.heal()
         until_in_sync(sim)
         assert 23 == replica(sim[2]).log.end

@@ -44,7 +44,7 @@ FOLLOWING = {MIRROR_SOURCE: "following cluster topic", "local.retention.ms": "1"
 @pytest.fixture(autouse=True)
 def one_extent_in_a_request(monkeypatch):
     """Let crashes, seals and offloads fall between the tiny extents of these tests."""
-    monkeypatch.setattr("kbroker.cli.restore.copying.JOINED_BYTES_MAX", 0)
+    monkeypatch.setattr("kbroker.cli.restore.sending.JOINED_BYTES_MAX", 0)
 
 
 class Target:

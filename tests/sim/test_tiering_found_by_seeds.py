@@ -4,7 +4,7 @@ from collections import Counter
 
 from kbroker.bucket.sender import REQUESTS_MAX
 from kbroker.protocol.messages.own import CreateRestorePointRequest
-from tests.sim.backups import RARELY, ask, write
+from tests.sim.backups import RARELY, accept_loss, ask, write
 from tests.sim.checks.archives import ArchiveCheck, Ledger, sealed_in
 from tests.sim.checks.points import point_in
 from tests.sim.tiered import archived, elect_uncleanly, numbered, offloaded, tiered
@@ -41,6 +41,7 @@ def test_the_hint_after_a_lost_folder_warns_that_a_deletion_would_take_the_archi
         sim.stop()
         sim[0].remove("t-0")
         sim.start()
+        accept_loss(sim)
         write(sim, b"after")
 
         sim[0].kill()

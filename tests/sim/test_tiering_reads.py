@@ -222,6 +222,13 @@ def test_a_session_gets_its_local_partition_while_a_load_outlasts_its_requests()
         assert [(E.NONE, [2])] == list(map(outcome, third.responses[0].partitions))
 
 
+def test_a_lost_object_is_still_an_error_if_the_local_log_is_damaged(sim):
+    del sim.store.objects[blocks(sim)[0].name]
+    partition_of(sim).log.mark_damaged()
+
+    assert (E.KAFKA_STORAGE_ERROR, []) == outcome(fetch(sim, 0))
+
+
 @pytest.mark.parametrize("is_damaged", [False, True], ids=["missing", "damaged"])
 @pytest.mark.parametrize("kind", ["chunk", "manifest"])
 def test_a_lost_object_is_an_error_after_the_wait_and_is_read_once_it_is_back(sim, kind, is_damaged):

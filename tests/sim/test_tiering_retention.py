@@ -6,7 +6,7 @@ from kbroker.bucket.archive import manifest
 from kbroker.cooperative import sleep
 from kbroker.storage.job_failures import JobKind
 from kbroker.tiering import log_restart
-from tests.sim.backups import saved, write
+from tests.sim.backups import accept_loss, saved, write
 from tests.sim.tiered import (
     archive_of,
     archived,
@@ -167,6 +167,7 @@ def test_a_single_broker_that_has_lost_the_folder_still_serves_the_archive():
         sim.stop(sim[0])
         sim[0].remove("t-0")
         sim.start(sim[0])
+        accept_loss(sim)
 
         assert sim.wait(sim.client.produce("t", 0, b"new")) >= 9
         assert [*numbered(9), b"new"] == sim.wait(sim.client.values("t"))

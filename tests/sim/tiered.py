@@ -6,7 +6,7 @@ from kbroker.admin.tier_metrics import tier_metrics
 from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.cluster.archive import Archive
 from kbroker.protocol.messages.own import DescribeTiersRequest
-from tests.sim.backups import backed_up, write
+from tests.sim.backups import accept_loss, backed_up, write
 from tests.sim.client import records_in
 
 TIERED = {
@@ -95,9 +95,10 @@ def metric(broker, name):
 
 
 def lose_folder(sim):
-    """Lose the log with its checkpoint, from which a start would know its end."""
+    """Lose the log with its checkpoint, from which a start would know its end, and accept the loss."""
     sim.stop(sim[0])
     sim[0].remove("recovery-point-offset-checkpoint")
     sim[0].remove("t-0")
     sim.run(0.1)
     sim.start(sim[0])
+    accept_loss(sim)

@@ -44,6 +44,22 @@ def names(disk: MemoryDisk, ending: str) -> list[str]:
     return [name for name in disk.list(FOLDER) if name.endswith(ending)]
 
 
+@pytest.mark.parametrize(("expired", "excess"), [(4, 5), (5, 4)])
+def test_a_log_with_both_limits_loses_only_what_the_stricter_one_selects(expired: int, excess: int) -> None:
+    broker, log = opened(MemoryDisk())
+    now_ms = broker.clock.wall_ms()
+    for number in range(RECORDS):
+        log.append(batch(b"x" * 150, timestamp=now_ms - 120_000 * (number < expired)), 0)
+    broker.settle()
+    kept_bytes = log.size * (RECORDS - excess) // RECORDS
+    log.config = config(segment_bytes=SEGMENT_BYTES, retention_ms=60_000, retention_bytes=kept_bytes)
+
+    log.retain(now_ms, log.end)
+    broker.settle()
+
+    assert 5 == log.start
+
+
 # -- the power goes
 
 

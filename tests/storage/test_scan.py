@@ -44,34 +44,3 @@ def test_a_file_that_has_become_shorter_is_damaged_at_the_batch_that_lacks_bytes
         with pytest.raises(scan.Damaged) as raised:
             list(batches)
         assert (POSITIONS[-1], "the file is shorter than expected") == raised.value.args
-
-
-@pytest.mark.parametrize(
-    "known",
-    [
-        {},
-        {"expected": 10, "gaps": False, "end": 13},
-        {"expected": 7, "gaps": True},
-        {"epoch_before": 3, "epoch_noted": 3},
-        {"epoch_before": 2},
-    ],
-)
-def test_a_batch_that_fits_what_is_known_of_its_place_passes(known):
-    assert None is scan.check_place(500, 10, 12, 3, **known)
-
-
-@pytest.mark.parametrize(
-    "known, why",
-    [
-        ({"expected": 11}, "a batch has offset 10 where 11 was expected"),
-        ({"expected": 9, "gaps": False}, "a batch has offset 10 where 9 was expected"),
-        ({"end": 12}, "a batch has offsets 10 to 12, but must end below 12"),
-        ({"epoch_before": 4}, "epoch 3 is out of order after epoch 4"),
-        ({"epoch_noted": 0}, "offset 10 has leader epoch 3, but leader-epoch-checkpoint says 0"),
-    ],
-)
-def test_a_batch_that_does_not_fit_its_place_is_damage_at_its_position(known, why):
-    with pytest.raises(scan.Damaged) as raised:
-        scan.check_place(500, 10, 12, 3, **known)
-
-    assert (500, why) == (raised.value.position, raised.value.why)

@@ -58,6 +58,17 @@ def test_every_range_has_the_bytes_that_were_appended(seed):
             assert file.from_memory(at, size) in (content[at : at + size], *[None] * (not is_in_buffer))
 
 
+def test_overwriting_bytes_keeps_the_batches_of_the_write_buffer():
+    disk = MemoryDisk()
+    file = SegmentFile(disk.open("/f", create=True))
+    file.append([b"written"])
+    file.hold([b"held"], at_once)
+
+    file.write_at([b"W"], 0)
+
+    assert b"Writtenheld" == read(file, 0, 20) == disk.read("/f")
+
+
 def test_a_map_ends_before_the_tail(tmp_path):
     file = SegmentFile(RealDisk().open(f"{tmp_path}/f", create=True))
     file.append([b"written"])

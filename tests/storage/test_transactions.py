@@ -10,6 +10,7 @@ import pytest
 
 from kbroker.errors import KafkaError
 from kbroker.protocol.records import split_batches
+from kbroker.storage.checkpoints.expected_files import checksums_of
 from kbroker.storage.derived import transaction_files
 from kbroker.storage.files.text_files import replace_file
 from kbroker.storage.log import PartitionLog
@@ -20,6 +21,7 @@ from tests.support.transactions import Writer, all_aborted, committed, tiny_page
 
 FOLDER = "/data/orders-0"
 FIRST = f"{FOLDER}/00000000000000000000.txnindex"
+CHECKSUMS, EXPECTED = f"{FOLDER}/aborted-checksums", "/data/expected-files"
 
 
 @pytest.fixture(autouse=True, params=[nullcontext, tiny_pages], ids=["in memory", "in pages"])
@@ -219,13 +221,86 @@ def test_a_log_without_segments_opens_beside_the_checksums_of_an_index():
     assert [] == start.again(clean=False).known()[2]
 
 
+def stopped_without(start: Start, *paths: str) -> Start:
+    """Stop the broker, remove files, and start it again."""
+    start.settle()
+    start.broker.directory.close()
+    for path in paths:
+        start.disk.remove(path)
+    return Start(start.disk, epoch=start.writer.epoch + 1, **start.topic)
+
+
+@pytest.fixture
+def large(monkeypatch):
+    """A log with aborted transactions, none of which the limited scan of its newest segments would find."""
+    monkeypatch.setattr(transaction_files, "LOOKED_THROUGH_BYTES_MAX", 0)
+    start = Start(segment_bytes=160)
+    mixed(start.writer)
+    return start.again()
+
+
+@pytest.mark.parametrize("count", [1, None], ids=["one index", "all indexes"])
+def test_all_indexes_are_rebuilt_if_their_checksums_were_removed(large, count):
+    written = [path for path, raw in indexes(large.disk).items() if raw]
+
+    assert MIXED == stopped_without(large, *written[:count], CHECKSUMS).known()
+
+
+def test_the_checksums_of_an_older_release_are_expected_after_one_startup(large):
+    start = stopped_without(large, EXPECTED)
+
+    assert MIXED == stopped_without(start, *indexes(start.disk), CHECKSUMS).known()
+
+
+def test_checksums_are_expected_as_soon_as_they_are_written(monkeypatch):
+    monkeypatch.setattr(transaction_files, "LOOKED_THROUGH_BYTES_MAX", 0)
+    start = Start(segment_bytes=160)
+    mixed(start.writer)
+    start.settle()
+
+    assert MIXED == stopped_without(start, *indexes(start.disk), CHECKSUMS).known()
+
+
+def test_all_indexes_are_rebuilt_if_the_producer_snapshots_are_gone_too(large):
+    large.broker.directory.close()
+    for name in large.disk.list(FOLDER):
+        if not name.endswith((".log", ".metadata")):
+            large.disk.remove(f"{FOLDER}/{name}")
+    large.disk.remove(EXPECTED)
+
+    assert MIXED == Start(large.disk, epoch=2, **large.topic).known()
+
+
+def test_indexes_are_rebuilt_although_their_producers_have_expired():
+    start = Start()
+    start.writer.send(1)
+    start.writer.abort(1)
+    start = start.again()
+    start.log.producers.expire(OFFSET_MAX)
+    start.writer.plain()
+    start = start.again()
+
+    assert [(1, 0, 1, 2)] == stopped_without(start, FIRST, CHECKSUMS).known()[2]
+
+
+def test_a_log_without_aborted_transactions_is_read_once_for_its_expected_checksums(monkeypatch):
+    start = Start()
+    start.writer.plain()
+    start.broker.directory.checkpoints.expected.add(checksums_of(TOPIC_ID, 0))
+    start = stopped_without(stopped_without(start))
+
+    monkeypatch.setattr(transaction_files.TransactionFiles, "_walk", None)
+    assert [] == stopped_without(start).known()[2]
+
+
 def test_of_a_large_log_only_the_newest_segments_are_read_for_lost_indexes(monkeypatch):
     start = Start(segment_bytes=160)
     mixed(start.writer)
     start = start.again()
-    for path in (*indexes(start.disk), f"{FOLDER}/aborted-checksums"):  # Apache Kafka writes no checksums
+    for path in (*indexes(start.disk), CHECKSUMS, EXPECTED):  # Apache Kafka writes neither of these two
         start.disk.remove(path)
     start.disk.sync_dir(FOLDER)
+    start.disk.sync_dir("/data")
     newest = sum(segment.size for segment in start.log.segments[-2:])
     monkeypatch.setattr(transaction_files, "LOOKED_THROUGH_BYTES_MAX", newest)
 

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from kbroker.testing import ExternalBroker
-from kbroker.testing.external import Wire
 from tests.support.peers import ROOT, free_ports, line_within
+from tests.support.raw_client import Wire
 
 LIMIT_S = 60.0
 CLEAN_MARKER = ".kafka_cleanshutdown"

@@ -22,7 +22,7 @@ from unittest.mock import patch
 
 import pytest
 
-from kbroker.bucket.store import BucketRefused
+from kbroker.bucket.store import BucketRefused, BucketUnavailable
 from kbroker.client import cluster
 from kbroker.client.changes import Effect, effect_of
 from kbroker.client.connection import RESPONSES, Connection
@@ -46,6 +46,9 @@ class How(Enum):
     REJECTED = auto()
     # The request takes effect, but its connection breaks before the response arrives.
     NO_RESPONSE = auto()
+    # The request is lost once, before it takes effect. The command must send it again, and succeed. Requests to a
+    # registry are not lost, because its client handles a broken connection below the method that is patched here.
+    LOST = auto()
     # Neither this change nor any later request is sent, so the command cannot clean up, as after a kill.
     CUT_OFF = auto()
 
@@ -53,13 +56,15 @@ class How(Enum):
 in_each_way = pytest.mark.parametrize("how", How, ids=lambda how: how.name.lower())
 
 
-def each_failure(how: How, *, bucket=None, only_changes: bool = False) -> Iterator[Failure]:
+def each_failure(how: How, *, bucket=None, only_changes: bool = False, not_retried=()) -> Iterator[Failure]:
     """Yield a `Failure` for each request of the command, and a last one that does not happen.
 
     `only_changes` skips the reads. So does CUT_OFF, because a cut at a read has the effect of one at the next change.
+    `not_retried` names the requests whose loss may end the command.
     """
     for number in range(1, REQUESTS_MAX):
         failure = Failure(how, number, bucket, only_changes=only_changes or how is How.CUT_OFF)
+        failure.not_retried = not_retried
         yield failure
         if not failure.request:
             assert number > 1, "the command has sent no request"
@@ -76,6 +81,7 @@ class Failure:
         self.before: Callable[[wire.Message], object] = lambda request: None
         # A test sets this to False, and to True in `before`, to skip the stages before a certain request.
         self.is_counting = True
+        self.not_retried = ()
         self._how, self._bucket, self._only_changes = how, bucket, only_changes
         self._numbers = itertools.count(1)
         self._patches = ExitStack()
@@ -96,6 +102,11 @@ class Failure:
     def __exit__(self, *_) -> None:
         self._patches.close()
         print(f"failed request {self.number}: {self.request or 'none'}")
+
+    @property
+    def may_end_command(self) -> bool:
+        """Tell whether the command may fail in this round."""
+        return bool(self.request) and (self._how is not How.LOST or self.request in self.not_retried)
 
     def _is_due(self, name: str, *, is_change: bool, is_routing: bool = False) -> bool:
         """Count a request, and tell whether it fails. Requests that only find a broker are not counted."""
@@ -122,6 +133,7 @@ class Failure:
         options.pop("memo", None)  # a memo would keep the changed response
         if self._how is How.NO_RESPONSE:
             await ask(connection, request, **options)
+        if self._how in (How.NO_RESPONSE, How.LOST):
             await connection.close()
             raise Disconnected("the connection has broken")
         if not is_change:
@@ -135,7 +147,7 @@ class Failure:
         return response
 
     async def _call(self, call, registry, method, path, *given, **options):
-        if not self._is_due(f"{method} {path}", is_change=method != "GET"):
+        if self._how is How.LOST or not self._is_due(f"{method} {path}", is_change=method != "GET"):
             return await call(registry, method, path, *given, **options)
         if self._how is How.REJECTED:
             raise RegistryRefusal("the registry has an internal error", 500, 50001)
@@ -145,6 +157,8 @@ class Failure:
 
     def _use_bucket(self, operation: str, name: str) -> None:
         if self._is_due(f"{operation} {name}", is_change=operation not in ("get", "list")):
+            if self._how is How.LOST:
+                raise BucketUnavailable("the bucket does not respond")
             raise BucketRefused("the bucket refuses the request")
 
 

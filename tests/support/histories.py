@@ -21,9 +21,8 @@ from kbroker.protocol.messages.list_offsets import (
 )
 from kbroker.protocol.messages.producers import InitProducerIdRequest
 from kbroker.protocol.records import RecordBatch, build_batch, decode_records, record, split_batches
-from kbroker.testing.external import Wire
 from tests.support.broker_process import BrokerProcess
-from tests.support.raw_client import produce_request
+from tests.support.raw_client import Wire, produce_request
 
 PRODUCE, FETCH, LIST_OFFSETS, INIT_PRODUCER_ID, EPOCH_ENDS = 9, 11, 5, 4, 3
 LATEST = -1

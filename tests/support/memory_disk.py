@@ -471,7 +471,12 @@ class MemoryDisk:
         if isinstance(there, _Folder) and there.names:
             raise OSError(errno.ENOTEMPTY, "directory not empty", new)
         self.operation("rename", f"{old} -> {new}")
-        target.names[new_name] = source.names.pop(old_name)
+        node = target.names[new_name] = source.names.pop(old_name)
+        if isinstance(node, _Folder) and source is not target:
+            # A file system never loses or doubles a folder that changes its parent. Here, such a move is durable at once.
+            source.stable = {name: each for name, each in source.stable.items() if each is not node}
+            source.stable |= {name: each for name, each in source.names.items() if each is target}
+            target.stable = target.stable | {new_name: node}
         self.touch(source, target, target.names[new_name])
 
     def remove(self, path: str) -> None:

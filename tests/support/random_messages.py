@@ -16,6 +16,7 @@ from kbroker.protocol.wire import (
     INT16,
     INT32,
     INT64,
+    OWN_TAG,
     RECORDS,
     STRING,
     STRUCT,
@@ -31,11 +32,15 @@ LETTERS = "abcXYZ09._-äß€漢🙂 "
 
 
 class RandomMessages:
-    """`unknown_tags`: give structs of flexible versions tagged fields that nobody declared."""
+    """`unknown_tags`: give structs of flexible versions tagged fields that nobody declared.
 
-    def __init__(self, seed: object, *, unknown_tags: bool = False) -> None:
+    `own_fields`: also fill in the tagged fields that kbroker adds to Kafka's messages.
+    """
+
+    def __init__(self, seed: object, *, unknown_tags: bool = False, own_fields: bool = True) -> None:
         self.rng = Random(str(seed))
         self.unknown_tags = unknown_tags
+        self.own_fields = own_fields
 
     def message(self, cls: type[Message], version: int) -> Any:
         return self.struct(cls, version, flexible=is_flexible(cls, version))
@@ -43,10 +48,10 @@ class RandomMessages:
     def struct(self, cls: type[Struct], version: int, *, flexible: bool) -> Any:
         made = cls()
         for field in cls.FIELDS:
-            if field.is_in(version):
+            if field.is_in(version) and (self.own_fields or field.tag != OWN_TAG):
                 setattr(made, field.name, self.value(field, version, flexible=flexible))
         if flexible and self.unknown_tags and self.rng.random() < 0.3:
-            tags = self.rng.sample(range(50, 400), self.rng.randrange(1, 4))
+            tags = self.rng.sample(range(OWN_TAG + 1, 400), self.rng.randrange(1, 4))
             made.unknown_tags = {tag: self.rng.randbytes(self.rng.randrange(200)) for tag in tags}
         return made
 

@@ -54,7 +54,11 @@ class RawClient:
         if receive_buffer is not None:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
         sock.settimeout(LIMIT_S)
-        sock.connect(address)
+        try:
+            sock.connect(address)
+        except OSError:
+            sock.close()
+            raise
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.sock: Any = sock if tls is None else tls.wrap_socket(sock, server_hostname="localhost")
 
@@ -176,6 +180,15 @@ class RawClient:
 
 
 # requests that many tests send
+
+
+class Wire(RawClient):
+    """A connection to a broker that may go away. It raises ConnectionError where `RawClient` fails the test."""
+
+    def receive_frame(self) -> bytes:
+        if (frame := super().receive_frame()) is None:
+            raise ConnectionError("the broker closed the connection")
+        return frame
 
 
 def produce_request(topic: str | bytes, records: bytes | None, *, partition: int = 0, **fields: Any) -> Any:

@@ -29,11 +29,11 @@ from hypothesis import strategies as st
 from kbroker.errors import DiskFailed, StartError, StartOption
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Broker, ErrorCode, KafkaError, Record, process
-from kbroker.testing.external import Wire
 from kbroker.testing.host import Owner
 from kbroker.testing.messages import pack_error, pack_records, receive, send, unpack_error, unpack_records
 from tests.support.histories import produce
 from tests.support.processes import runs
+from tests.support.raw_client import Wire
 
 pytestmark = pytest.mark.slow
 

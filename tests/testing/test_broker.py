@@ -7,21 +7,25 @@ import gc
 import os
 import threading
 from collections import Counter
-from types import SimpleNamespace
+from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 
 import pytest
 
+from kbroker.client.connection import Connection
 from kbroker.errors import DiskFailed, StartOption
 from kbroker.net.threads import _Pool
-from kbroker.protocol.messages.fetch import FetchRequest
-from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
-from kbroker.protocol.messages.metadata import MetadataRequest
+from kbroker.protocol.messages.metadata import (
+    MetadataRequest,
+    MetadataResponsePartition,
+    MetadataResponseTopic,
+)
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Broker, ErrorCode, ExternalBroker, KafkaError, StartError
-from kbroker.testing.external import Wire
 from tests.support import inside
 from tests.support.histories import produce
 from tests.support.processes import open_files
+from tests.support.raw_client import Wire
 
 
 @pytest.fixture
@@ -368,79 +372,104 @@ def test_an_external_broker_has_the_same_methods(broker, external):
 
 
 @pytest.fixture
-def asked(monkeypatch):
-    """What the external broker asks for, in order; `refusals` is what it hears instead, so often, by kind of request."""
-    asked, ask = SimpleNamespace(kinds=[], refusals={}, code=0), Wire.ask
-
-    def noted(wire, request, version):
-        response = ask(wire, request, version)
-        kind = type(request)
-        asked.kinds.append(kind)
-        if asked.refusals.get(kind):
-            asked.refusals[kind] -= 1
-            topic = response.responses[0] if kind is FetchRequest else response.topics[0]
-            topic.partitions[0].error_code = asked.code
-        return response
-
-    monkeypatch.setattr(Wire, "ask", noted)
-    return asked
+def faulty(kafka_faults):
+    """An `ExternalBroker` whose requests `kafka_faults` records and can hit."""
+    with ExternalBroker(kafka_faults.bootstrap_servers) as one:
+        one.create_topic("t", 3)
+        yield one
 
 
 @pytest.mark.parametrize(
-    "code, looks",
-    [("NOT_LEADER_OR_FOLLOWER", 4), ("UNKNOWN_TOPIC_OR_PARTITION", 4), ("OFFSET_NOT_AVAILABLE", 1)],
+    "api, code",
+    [
+        *product(
+            ["Produce", "ListOffsets", "Fetch"], ["NOT_LEADER_OR_FOLLOWER", "UNKNOWN_TOPIC_OR_PARTITION"]
+        ),
+        ("ListOffsets", "OFFSET_NOT_AVAILABLE"),
+    ],
 )
-def test_an_external_broker_that_is_not_leader_yet_is_asked_again(broker, external, asked, code, looks):
-    """As in Apache Kafka right after a topic was created. Who leads is asked anew where the answer says so."""
-    external.create_topic("t")
-    send(broker, "t", b"a")
-    asked.kinds.clear()
-    asked.refusals, asked.code = {ListOffsetsRequest: 2, FetchRequest: 1}, ErrorCode[code]
+def test_an_external_broker_that_is_not_leader_yet_is_asked_again(kafka_faults, faulty, api, code):
+    """As in Apache Kafka right after a topic was created."""
+    fault = kafka_faults.error(api, code, times=2)
 
-    assert [b"a"] == values(external, "t")
-    assert [0, 0] == list(asked.refusals.values())
-    assert looks == asked.kinds.count(MetadataRequest)
+    faulty.produce("t", "a")
+
+    assert ([b"a"], 2) == (values(faulty, "t"), fault.hits)
 
 
-def test_an_external_broker_is_asked_for_the_leaders_once(broker, external, asked):
-    external.create_topic("t", partitions=3)
+@pytest.mark.parametrize("code", ["REQUEST_TIMED_OUT", "NOT_ENOUGH_REPLICAS", None])
+def test_a_write_that_fails_at_its_leader_is_not_repeated(kafka_faults, faulty, code):
+    if code:
+        kafka_faults.error("Produce", code)
+    else:
+        kafka_faults.lose_response("Produce")
+
+    with pytest.raises(KafkaError if code else ConnectionError) as failed:
+        faulty.produce("t", "a")
+
+    assert code is None or ErrorCode[code] == failed.value.code
+    assert 1 == len(kafka_faults.requests("Produce"))
+
+
+def test_a_topic_that_is_deleted_during_a_read_is_a_missing_topic(kafka_faults, faulty):
+    kafka_faults.error("ListOffsets", "UNKNOWN_TOPIC_OR_PARTITION", times=None)
+    with ThreadPoolExecutor(1) as thread:
+        read = thread.submit(faulty.records, "t")
+        kafka_faults.wait_for("ListOffsets")
+
+        kafka_faults.delete_topic("t")
+
+        with pytest.raises(KeyError, match="no topic 't'"):
+            read.result()
+
+
+def test_an_external_broker_is_asked_for_the_leaders_and_each_end_of_the_partitions_once(
+    kafka_faults, faulty
+):
     for partition in range(3):
-        send(broker, "t", b"a", partition=partition)
-    asked.kinds.clear()
+        kafka_faults.produce("t", "a", partition=partition)
+    before = len(kafka_faults.requests())
 
-    assert [b"a"] * 3 == values(external, "t")
-    assert 1 == asked.kinds.count(MetadataRequest)
+    assert [b"a"] * 3 == values(faulty, "t")
+    asked = Counter(each.api for each in kafka_faults.requests()[before:])
+    assert {"Metadata": 1, "ListOffsets": 2, "Fetch": 3} == asked
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    """Shorten the time limits. The clients run in this process, where the patches reach them."""
+    monkeypatch.setattr("kbroker.testing.remote_broker.can_start", lambda: False)
+    monkeypatch.setattr("kbroker.testing.client.RETRY_SECONDS_MAX", 0.1)
+    monkeypatch.setattr("kbroker.testing.waiting.CALL_SECONDS_MAX", 0.1)
 
 
 def test_an_external_broker_that_never_becomes_leader_is_asked_until_the_timeout(
-    broker, external, asked, monkeypatch
+    impatient, kafka_faults, faulty
 ):
-    external.create_topic("t")
-    assert [] == external.records("t")
-    monkeypatch.setattr("kbroker.testing.external.RESPONSE_SECONDS_MAX", 0.1)
-    asked.refusals, asked.code = {ListOffsetsRequest: 1 << 30}, ErrorCode.NOT_LEADER_OR_FOLLOWER
+    kafka_faults.error("ListOffsets", "NOT_LEADER_OR_FOLLOWER", times=None)
 
     with pytest.raises(KafkaError) as refused:
-        external.records("t")
+        faulty.records("t")
 
     assert ErrorCode.NOT_LEADER_OR_FOLLOWER == refused.value.code
 
 
-def test_a_topic_that_gets_no_leader_or_does_not_go_is_a_timeout(monkeypatch):
-    external = ExternalBroker("localhost:1")  # nobody is asked
-    leaderless = SimpleNamespace(leader_id=-1, error_code=0)
-    topic = SimpleNamespace(name="t", is_internal=False, partitions=[leaderless])
-    done = SimpleNamespace(error_code=0)
-    monkeypatch.setattr("kbroker.testing.external.RESPONSE_SECONDS_MAX", 0.1)
-    monkeypatch.setattr(external, "_metadata", lambda names: SimpleNamespace(topics=[topic]))
-    monkeypatch.setattr(
-        external, "_ask_controller", lambda *_: SimpleNamespace(topics=[done], responses=[done])
-    )
+def test_a_topic_that_gets_no_leader_or_does_not_go_is_a_timeout(impatient, external, monkeypatch):
+    ask = Connection.ask
+
+    async def leaderless(connection, request, **options):
+        response = await ask(connection, request, **options)
+        if isinstance(request, MetadataRequest) and request.topics:
+            partitions = [MetadataResponsePartition(leader_id=-1)]
+            response.topics = [MetadataResponseTopic(name="t", partitions=partitions)]
+        return response
+
+    monkeypatch.setattr(Connection, "ask", leaderless)
 
     with pytest.raises(TimeoutError, match="topic t has no leaders"):
         external.create_topic("t")
     with pytest.raises(TimeoutError, match="t not deleted"):
-        external.delete_topic("t")
+        external.reset()
 
 
 def test_an_external_brokers_reset_leaves_topics_that_others_created(broker, external):
@@ -476,9 +505,11 @@ def test_a_connection_that_ended_is_made_anew(broker, external):
     assert ["t"] == external.topics()
 
 
-def test_an_address_without_a_listener_is_a_connection_error(broker):
+def test_an_address_without_a_listener_is_a_connection_error(broker, external):
     gone = broker.bootstrap_servers
     broker.stop()
 
-    with pytest.raises(ConnectionError, match="no Kafka answers"):
+    with pytest.raises(ConnectionError, match=f"nothing is listening at {gone}"):
         ExternalBroker(gone).start()
+    with pytest.raises(ConnectionError, match=f"nothing is listening at {gone}"):
+        external.topics()

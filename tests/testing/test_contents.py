@@ -77,6 +77,13 @@ def test_a_missing_topic_is_created_and_a_missing_partition_is_refused(each, nam
         each.produce(name, b"one", partition=1)
 
 
+def test_a_topic_that_the_cluster_refuses_to_describe_is_not_taken_for_empty(broker):
+    with ExternalBroker(broker.bootstrap_servers) as external, pytest.raises(KafkaError) as refused:
+        external.records("not valid")
+
+    assert ErrorCode.INVALID_TOPIC_EXCEPTION == refused.value.code
+
+
 def test_a_group_is_behind_by_what_it_has_not_committed(each, name):
     each.create_topic(name, 2)
     each.produce(name, "a", "b", "c", partition=0)

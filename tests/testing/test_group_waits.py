@@ -13,16 +13,14 @@ import anyio
 import pytest
 from confluent_kafka import Producer
 
-from kbroker.protocol.messages.groups import LeaveGroupRequest, ListGroupsRequest
+from kbroker.protocol.messages.groups import LeaveGroupRequest
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from kbroker.protocol.messages.own import DescribeReadersRequest
 from kbroker.protocol.messages.security import AclCreation, CreateAclsRequest
 from kbroker.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from kbroker.protocol.messages.transactions import ListTransactionsRequest
 from kbroker.security.acls import CLUSTER_NAME, Operation, Pattern, Permission, Resource
 from kbroker.server.readers import LOOKUP_PARTITIONS_MAX, LOOKUPS_MAX
 from kbroker.testing import Broker, Cluster, ErrorCode, ExternalBroker, waiting
-from kbroker.testing.external import Wire
 from kbroker.testing.group_checks import SHOWN_MAX
 from tests.support import raw_groups
 from tests.support.python_runs import run
@@ -230,6 +228,22 @@ def test_the_fetch_of_another_wait_is_not_a_consumer(broker, external, name):
     assert "No consumer without a group" in why(broker.wait_for_consumer, None, name)
 
 
+def test_a_fetch_from_a_former_leader_does_not_count(cluster, name):
+    cluster.create_topic(name, 2, replication_factor=3)
+    former = cluster.leader_of(name, 0)
+    cluster.move_leader(name, 1, to=former)  # so that the wait keeps asking that broker
+    why(cluster.wait_for_consumer, None, name)  # starts to record fetches
+
+    with RawClient(address_of(cluster.brokers[former].bootstrap_servers)) as consumer:
+        for partition in 0, 1:
+            consumer.ask(fetch_request(name, partition=partition), 11)
+        cluster.wait_for_consumer(None, name, timeout=0)
+
+        cluster.move_leader(name, 0)
+
+        why(cluster.wait_for_consumer, None, name)
+
+
 def test_a_lookup_is_recorded_for_the_first_partitions_and_its_repetition_displaces_nothing(
     broker, connect, name
 ):
@@ -392,6 +406,19 @@ def test_an_empty_topic_is_consumed_only_by_a_group_that_reads_it(broker, connec
     assert "does not read the topic" in why(broker.wait_until_consumed, f"{name}-other", name)
 
 
+@pytest.mark.parametrize("share", [False, True])
+def test_a_topic_is_not_consumed_while_only_its_last_partition_is_behind(broker, name, share):
+    broker.create_topic(name, 2)
+    for partition in 0, 1:
+        broker.produce(name, "one", partition=partition)
+
+    broker.commit_offsets(name, name, {0: 1, 1: 0}, share=share)
+    why(broker.wait_until_consumed, name, name)
+
+    broker.commit_offsets(name, name, {1: 1}, share=share)
+    broker.wait_until_consumed(name, name)
+
+
 def test_an_offset_of_a_deleted_topic_does_not_count_as_consumed(broker, connect, name):
     broker.produce(name, "one", "two")
     broker.commit_offsets(name, name)
@@ -460,12 +487,12 @@ def test_offsets_are_set_to_the_end_the_start_or_numbers(each, name, share):
 def act_between_checks(monkeypatch, actions):
     """Make a wait run one action after each check, and time out after the last one."""
 
-    def poll(is_done, *_):
+    def poll(look, *_):
         for action in actions:
-            if is_done():
-                return True
+            if found := look():
+                return found
             action()
-        return is_done()
+        return look()
 
     monkeypatch.setattr(waiting, "poll", poll)
 
@@ -549,16 +576,11 @@ def test_a_timeout_is_raised_although_the_broker_has_stopped_before_the_explanat
     assert "The groups could not be listed: the broker is not running" in message
 
 
-def test_waits_work_on_a_cluster_that_does_not_list_groups_or_transactions(
-    broker, external, name, monkeypatch
-):
-    def exchange(wire, request, version, original=Wire._exchange):
-        response = original(wire, request, version)
-        if isinstance(request, ListGroupsRequest | ListTransactionsRequest):
-            response.error_code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-        return response
-
-    monkeypatch.setattr(Wire, "_exchange", exchange)
+def test_waits_work_on_a_cluster_that_does_not_list_groups_or_transactions(kafka_faults, name, request):
+    broker, external = kafka_faults, ExternalBroker(kafka_faults.bootstrap_servers)
+    request.addfinalizer(external.stop)
+    for api in ("ListGroups", "ListTransactions"):
+        broker.error(api, "CLUSTER_AUTHORIZATION_FAILED", times=None)
     broker.produce(name, "one")
     producer = Producer({"bootstrap.servers": broker.bootstrap_servers, "transactional.id": name})
     producer.init_transactions(LIMIT_S)

@@ -9,9 +9,9 @@ import pytest
 
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.testing import Broker, Cluster, StartError
-from kbroker.testing.external import METADATA, Wire
 from tests.support.clients import imported
 from tests.support.python_runs import run
+from tests.support.raw_client import Wire
 from tests.support.waiting import LIMIT_S
 
 # kafka-python loads its schemas through deprecated functions of importlib.resources.
@@ -57,11 +57,14 @@ def test_a_secured_cluster_fails_over_and_refuses_anonymous_clients(tmp_path):
     (tmp_path / "kafka.yaml").write_text("topics: [{name: orders}]")
     with Cluster(3, secure=True, data_dir=tmp_path) as cluster:
         config = cluster.client_config("kafka-python")
+        Wire(
+            ("127.0.0.1", cluster[0].port()), tls=ssl.create_default_context(cafile=config["ssl_cafile"])
+        ).close()
         for listener in ("", "BROKER"):
             for tls in (None, ssl.create_default_context(cafile=config["ssl_cafile"])):
                 address = ("127.0.0.1", cluster[0].port(listener))
-                with pytest.raises((ConnectionError, ssl.SSLError)), closing(Wire(address, tls)) as wire:
-                    wire.ask(MetadataRequest(topics=[]), METADATA)
+                with pytest.raises((ConnectionError, ssl.SSLError)), closing(Wire(address, tls=tls)) as wire:
+                    wire.ask(MetadataRequest(topics=[]), 8)
         cluster.apply(tmp_path / "kafka.yaml")
         send(config, b"before")
         assert 3 == cluster.add_broker()

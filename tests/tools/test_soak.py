@@ -25,8 +25,8 @@ def test_no_turn_starts_after_the_time_is_up(capsys):
 
 
 def test_each_turn_has_a_new_seed_and_every_kind_gets_its_turn():
-    commands = "\n".join(itertools.islice(turns(random.Random(1), cores=2), 16))
+    commands = "\n".join(itertools.islice(turns(random.Random(1), cores=2), 18))
 
-    assert 16 == len(set(re.findall(r"(?:--first |SEED=)(\d+)", commands)))
-    for kind in ("backup", "tiering", "mistakes", "histories", "overload", "retention", "fuzz "):
+    assert 18 == len(set(re.findall(r"(?:--first |SEED=)(\d+)", commands)))
+    for kind in ("backup", "tiering", "mistakes", "trash", "histories", "overload", "retention", "fuzz "):
         assert 2 == commands.count(kind), kind

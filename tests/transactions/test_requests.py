@@ -597,3 +597,20 @@ def test_a_producer_that_aborts_after_a_batch_that_is_too_large_is_not_held_up(s
     scene.wait(producer.end(commit=True))
 
     assert [b"small"] == scene.committed()
+
+
+def test_a_coordinator_that_stops_responds_to_every_waiting_request(scene):
+    sim = scene.sim
+    scene.wait(scene.producer().send("t", 0, b"open"))
+    successors = [SimProducer(sim.new_client(name), "id") for name in "abc"]
+    sim[0].disk_seconds = 1
+    for each in successors:
+        each.retries = False
+    waiting = [sim.spawn(each.init()) for each in successors]
+    sim.run(0.1)
+    assert not any(each.done() for each in waiting)
+
+    sim[0].node.services.transactions.stop()
+    sim.run(0.1)
+
+    assert [E.NOT_COORDINATOR] * 3 == [each.exception().code for each in waiting]

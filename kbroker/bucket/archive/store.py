@@ -47,12 +47,16 @@ class ArchiveStore:
         other_urls: Callable[[], Iterable[str]],
         open_bucket: Callable[[BucketUrl], Bucket],
     ) -> None:
-        self._own_url = "" if own is None else own.url
+        self._own = own
         self._other_urls = other_urls
         self._open_bucket = open_bucket
-        self._buckets: dict[str, Bucket] = {} if own is None else {own.url: own}
+        self._buckets: dict[str, Bucket] = {}
         self._tries, self._verifies_own = 1, False
         self.urls_read: set[str] = set()  # the prefixes from which an object has been read
+
+    @property
+    def _own_url(self) -> str:
+        return "" if self._own is None else self._own.url
 
     def with_retries(self) -> ArchiveStore:
         """Return a copy of this store that retries a request if the bucket is unavailable, for reading entire archives."""
@@ -71,6 +75,8 @@ class ArchiveStore:
 
     def bucket_at(self, url: str) -> Bucket:
         """Return the bucket for `url`, opening it on first use."""
+        if self._own is not None and url == self._own.url:
+            return self._own
         if url not in self._buckets:
             self._buckets[url] = self._open_bucket(parse_bucket_url(url))
         return self._buckets[url]

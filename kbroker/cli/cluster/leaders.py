@@ -40,13 +40,17 @@ async def elect_leaders(session: Session, topics: tuple[str, ...], unclean: bool
                 f"elect unclean leaders in {', '.join(topics) or 'all topics'}, and lose any records that "
                 "the new leaders do not have?"
             )
-        results = await elect(cluster, list(dict.fromkeys(topics)), unclean=unclean)
+        results, is_complete = await elect(cluster, list(dict.fromkeys(topics)), unclean=unclean)
     errors = {f"{topic}-{index}": error for (topic, index), error in sorted(results.items())}
     elected = [name for name, error in errors.items() if error is None]
     failed = {name: say(error) for name, error in errors.items() if error is not None}
-    session.done(
-        f"elected {'unclean' if unclean else 'the preferred'} leaders of {len(elected)} partition(s)",
-        {"elected": elected, "failed": failed},
-    )
+    kind = "unclean" if unclean else "the preferred"
+    summary = f"elected {kind} leaders of {len(elected)} partition(s)"
+    if not is_complete:
+        summary = (
+            f"elected {kind} leaders, but the number of partitions is unknown, because the cluster did not confirm "
+            f"an earlier attempt. The last attempt elected {len(elected)}"
+        )
+    session.done(summary, {"elected": elected, "failed": failed, "is_complete": is_complete})
     if failed:
         raise Failure(f"leader election failed for {some(list(failed))}: {next(iter(failed.values()))}")

@@ -16,11 +16,12 @@ from kbroker.cli.terminal.questions import is_asking
 @yes_option
 @remote
 async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
-    """Acknowledge lost partitions, which clears their alert.
+    """Bring lost partitions back online without their records.
 
-    A partition is lost if its only replica came back empty. First run the restore commands that `kbroker cluster
-    status` prints, because it no longer shows them afterwards. No records are changed. Without a TOPIC, all losses
-    are accepted.
+    A partition is lost if its broker started without the files of its only replica. It then has no leader. If the
+    files still exist, restart the broker with them instead. Otherwise, first run the restore commands that `kbroker
+    cluster status` prints, because the last restore point before the loss can expire afterwards. Without a TOPIC,
+    all losses are accepted.
 
     \b
     Examples:
@@ -39,8 +40,8 @@ async def accept_loss(session: Session, topics: tuple[str, ...]) -> None:
             await cluster.topics(topics)  # raises an error if a topic does not exist
         else:
             session.confirm(
-                f"accept the data loss in {', '.join(topics) or 'all topics'}, and stop showing the "
-                "restore commands?"
+                f"accept the data loss in {', '.join(topics) or 'all topics'}, continue without the lost "
+                "records, and let their last backup expire?"
             )
             accepted = await maintenance.accept_loss(cluster, list(topics))
     said = f"accepted the loss in {some(accepted)}" if accepted else "there is no loss to accept"

@@ -41,8 +41,8 @@ async def status(session: Session) -> None:
     """Show the health of the cluster.
 
     The output covers brokers and their disks, unhealthy and lost partitions, rack awareness, reassignments, the
-    backup, tiered storage, and brokers with a diverged metadata log. The exit status is 1 if a partition refuses
-    reads or writes, or if there is no controller.
+    backup, tiered storage, records that a config change has deleted, and brokers with a diverged metadata log. The
+    exit status is 1 if a partition refuses reads or writes, or if there is no controller.
 
     \b
     Examples:
@@ -79,6 +79,15 @@ async def status(session: Session) -> None:
         "lineage": [each._asdict() for each in health.lineage],
         "other_histories": [each._asdict() for each in health.other_histories],
         "lost_partitions": [_loss_document(each, session.commands) for each in found.losses],
+        "deleted_by_config": [
+            {
+                "topic": topic,
+                "until_ms": until_ms,
+                "restore_command": session.commands.line("trash restore", topic),
+                "purge_command": session.commands.line("trash purge", topic),
+            }
+            for topic, until_ms in found.deleted_by_config.items()
+        ],
         "demoted_brokers": [{"broker": id, "reason": reason} for id, reason in health.demotions],
         "above_share": [{"broker": id, "reason": reason} for id, reason in sorted(found.above_share.items())],
         "saturated_disks": [each._asdict() for each in health.saturated_disks],
@@ -95,6 +104,7 @@ async def status(session: Session) -> None:
         session.document(document)
     else:
         _show(document)
+        _show_deleted_by_config(document["deleted_by_config"])
         _show_losses(document["lost_partitions"], session.commands)
     if not health.ok:
         raise Failure(health.verdict)
@@ -106,6 +116,7 @@ def _loss_document(loss: TopicLoss, commands: ClusterCommands) -> dict[str, Any]
         "topic": loss.topic,
         "partitions": loss.partitions,
         "broker": loss.broker_id,
+        "offline": loss.is_offline,
         "backup": loss.backup,
         "restore_command": command if loss.restore_command else None,
     }
@@ -160,19 +171,31 @@ def _show_unhealthy(partitions: Sequence[Row]) -> None:
         click.echo()
 
 
+def _show_deleted_by_config(topics: Sequence[Row]) -> None:
+    """Print the topics that have lost records through a config. On a terminal, the first one's commands follow."""
+    _section(tables.DELETED_BY_CONFIG, topics, rows_max=ROWS_MAX)
+    if topics and on_terminal():
+        click.echo(
+            "If the change was a mistake, correct the config, and copy a topic's records from the trash:"
+        )
+        click.echo(f"  {printable(topics[0]['restore_command'])}")
+        click.echo("If it was intended, this notice ends by itself, or when you make the deletion final:")
+        click.echo(f"  {printable(topics[0]['purge_command'])}\n")
+
+
 def _show_losses(losses: Sequence[Row], commands: ClusterCommands) -> None:
     """Print the lost partitions. On a terminal, restore commands go below the table so that they are not wrapped."""
     _section(tables.LOSSES, losses, rows_max=ROWS_MAX)
     if losses and on_terminal():
         click.echo(
-            "The only replica of each of these partitions was empty when its broker restarted. "
-            "Restore what you need, then "
-            "clear the alert:"
+            "The only replica of each of these partitions was empty when its broker restarted. If the files still "
+            "exist, restart the broker with its volume mounted or the folders put back. Otherwise, restore what "
+            "you need, and then accept the loss:"
         )
         accept = commands.line("cluster accept-loss")
         for command in filter(None, [*(each["restore_command"] for each in losses[:ROWS_MAX]), accept]):
             click.echo(f"  {printable(command)}")
-        if any(each["restore_command"] for each in losses):
+        if any(each["restore_command"] and not each["offline"] for each in losses):
             click.echo(
                 "Restore points expire, so restore within kbroker.bucket.keep.ms (one day by "
                 "default) of the loss."

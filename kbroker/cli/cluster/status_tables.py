@@ -259,8 +259,8 @@ OTHER_HISTORIES = Table(
     label="other-history",
 )
 LOSSES = Table(
-    "One row for each topic with lost partitions. See docs/broker-down.md. Lost partitions do not affect "
-    "the exit status.",
+    "One row for each topic with lost partitions. See docs/broker-down.md. A lost partition makes the "
+    "exit status 1 while it is offline.",
     Column("topic", "topic", "The topic's name."),
     Column(
         "partitions",
@@ -275,8 +275,28 @@ LOSSES = Table(
         "The command that restores the lost partitions.",
         forms=(PIPE, JSON),
     ),
+    Column(
+        "offline",
+        "offline",
+        "Whether the partitions have no leader until their files return or the loss is accepted.",
+        forms=(JSON,),
+    ),
     under="lost_partitions",
     label="lost",
+)
+DELETED_BY_CONFIG = Table(
+    "One row for each topic whose records a config change has deleted, while the trash has them. See docs/trash.md.",
+    Column("topic", "records deleted by a config", "The topic's name."),
+    Column(
+        "until_ms",
+        "in the trash until",
+        "The time at which the first records leave the trash. In JSON, milliseconds since 1970.",
+        _TIME,
+    ),
+    Column("restore_command", "restore command", "The command that copies the records.", forms=(PIPE, JSON)),
+    Column("purge_command", "purge command", "The command that makes the deletion final.", forms=(JSON,)),
+    under="deleted_by_config",
+    label="deleted-by-config",
 )
 
 ALL = (
@@ -301,5 +321,6 @@ ALL = (
     BORROWING,
     LINEAGE,
     OTHER_HISTORIES,
+    DELETED_BY_CONFIG,
     LOSSES,
 )

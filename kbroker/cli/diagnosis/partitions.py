@@ -11,7 +11,11 @@ from kbroker.text.sizes import counted
 _ALL_OF_THEM = "To list the partitions, run `{status}`"
 # Ordered by severity, because only the first condition that applies to any partition is reported.
 _FINDINGS = {
-    Condition.OFFLINE: (failed, "have no leader", f"start the brokers that host them. {_ALL_OF_THEM}"),
+    Condition.OFFLINE: (
+        failed,
+        "have no leader",
+        f"start the brokers that host them, with their data. {_ALL_OF_THEM}",
+    ),
     Condition.REFUSES_WRITES: (
         failed,
         "refuse writes",
@@ -51,10 +55,11 @@ def check_health(health: Health, commands: ClusterCommands = DEFAULT_CLUSTER) ->
     for fix, (reason, *others) in by_fix.items():
         more = f"; `{status}` lists {len(others)} more rack(s)" if others else ""
         findings.append(warning("racks", reason + more, fix))
-    if (backup := health.backup) is not None and backup.problem:
+    failure = health.backup_failure
+    if (backup := health.backup) is not None and (problem := failure or backup.problem):
         probing = DEFAULT_CLUSTER.line("doctor", options=["--bucket", backup.url])
         cure = f"run `{probing}` where the brokers run, and then `{commands.line('backup now')}`"
-        findings.append(warning("backup", backup.problem, cure))
+        findings.append((failed if failure else warning)("backup", problem, cure))
     if problem := health.missing_bucket:
         findings.append(
             warning("tiering", problem, "restart each of these brokers with the cluster's kbroker.bucket.url")

@@ -15,14 +15,15 @@ from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
 from kbroker.cli.diagnosis.partitions import check_health
 from kbroker.cli.diagnosis.probe import AddressSource, Probe, probe
 from kbroker.cli.diagnosis.strict import check_root, check_strictly
-from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin import topic_changes
 from kbroker.client.admin.survey import Survey, survey
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.consuming.consumer import Chunk, Consumer
-from kbroker.client.errors import ClientError, LoginRefused, OtherCluster, ReadOnly, code_of, error_of
+from kbroker.client.errors import ClientError, LoginRefused, OtherCluster, ReadOnly, code_of
 from kbroker.client.monitoring.health import NO_MAJORITY_CURE, Health
 from kbroker.client.settings import ClientSettings
+from kbroker.cluster.names import DOCTOR_TOPIC_PREFIX
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.produce import (
     PartitionProduceData,
@@ -33,7 +34,6 @@ from kbroker.protocol.messages.produce import (
 from kbroker.protocol.records import Record, build_batch, decode_records
 from kbroker.security.certificates import Validity
 
-TOPIC_PREFIX = "kbroker-doctor-"
 GROUP = "kbroker-doctor"
 # The maximum number of advertised addresses to probe. They are probed concurrently, and any others are skipped.
 BROKERS_MAX = 50
@@ -277,7 +277,7 @@ async def _coordinator(cluster: Cluster) -> Finding:
 
 async def _round_trip(cluster: Cluster, trip: Trip) -> AsyncIterator[Finding]:
     topic, token = trip.topic, trip.token
-    name = topic or f"{TOPIC_PREFIX}{token}"
+    name = topic or f"{DOCTOR_TOPIC_PREFIX}{token}"
     if topic is None:
         made = await _create(cluster, name, len(cluster.brokers) if trip.each_broker else 1)
         yield made
@@ -289,7 +289,7 @@ async def _round_trip(cluster: Cluster, trip: Trip) -> AsyncIterator[Finding]:
             yield finding
     finally:
         if topic is None:
-            error = error_of((await topics_and_configs.delete_topics(cluster, [name]))[0])
+            error = (await topic_changes.delete_topics(cluster, [name]))[name]
     if topic is None:
         if error is None:
             yield ok("delete topic", name)
@@ -305,8 +305,8 @@ async def _create(cluster: Cluster, name: str, partitions: int) -> Finding:
     # With LogAppendTime, the Produce response contains the broker's time, which the clock check needs.
     configs = {"message.timestamp.type": "LogAppendTime"}
     try:
-        await topics_and_configs.create_topic(
-            cluster, name, partitions=partitions, replicas=topics_and_configs.DEFAULTS, configs=configs
+        await topic_changes.create_topic(
+            cluster, name, partitions=partitions, replicas=topic_changes.DEFAULTS, configs=configs
         )
     except KafkaError as error:
         cure = "see the broker's log"
@@ -346,7 +346,7 @@ async def _send_and_read(
     value = token.encode()
     began = time.time()
     try:
-        sent = await cluster.retry(lambda: _send(cluster, topic, partition, value), also=NEW_TOPIC)
+        sent = await _send(cluster, topic, partition, value)
     except KafkaError as error:
         yield failed("produce", f"{topic}: {say(error)}", _cure_of(error, topic, token, "WRITE"))
         return
@@ -382,8 +382,8 @@ async def _send_and_read(
 async def _send(cluster: Cluster, topic: str, partition: int, value: bytes) -> PartitionProduceResponse:
     batch = build_batch([Record(-1, time.time_ns() // 1_000_000, b"doctor", value)])
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=partition, records=batch)])
-    leader = await cluster.leader(topic, partition)
-    response = await leader.ask(ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS, topic_data=[data]), newest=12)
+    request = ProduceRequest(acks=-1, timeout_ms=TIMEOUT_MS, topic_data=[data])
+    response = await cluster.send(request, newest=12, also=NEW_TOPIC)
     part = response.responses[0].partition_responses[0]
     if part.error_code:
         raise KafkaError(code_of(part.error_code), part.error_message)
@@ -406,7 +406,7 @@ async def _read(cluster: Cluster, topic: str, partition: int, offset: int) -> Re
 
 def _cure_of(error: KafkaError, topic: str, token: str, operation: str) -> str:
     """Return advice for an error from an operation on a topic. `operation` is the ACL operation, such as "READ"."""
-    is_temporary = topic == f"{TOPIC_PREFIX}{token}"
+    is_temporary = topic == f"{DOCTOR_TOPIC_PREFIX}{token}"
     if error.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not is_temporary:
         return (
             f"this check needs {operation} on the topic {topic}. Ask an administrator for that permission "

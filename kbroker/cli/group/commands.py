@@ -15,7 +15,7 @@ from kbroker.cli.group import describe, offset_changes, resend, time_lag
 from kbroker.cli.terminal.help_layout import Group
 from kbroker.cli.terminal.output import JSON, NUMBER, PIPE, Column, Format, Row, Table, printable, prints
 from kbroker.cli.terminal.questions import is_asking
-from kbroker.client.progress.lag import Lags, known_lag, lags_of
+from kbroker.client.progress.lag import Lags, count_unknown, known_lag, lags_of
 from kbroker.text.sizes import counted
 
 if TYPE_CHECKING:
@@ -138,7 +138,7 @@ def _members_and_lag(group: str, lags: Lags) -> Row:
     if group not in lags.found:
         return {"members": None, "lag": None, "unknown_partitions": None}
     described, progress = lags.found[group]
-    lag, unknown = known_lag(row.lag for row in progress)
+    lag, unknown = known_lag(row.lag for row in progress), count_unknown(progress)
     return {"members": len(described.members), "lag": lag, "unknown_partitions": unknown}
 
 
@@ -168,6 +168,8 @@ def _name_unknown_lags(lags: Lags) -> None:
 async def delete(session: Session, groups: tuple[str, ...]) -> None:
     """Delete inactive groups and their committed offsets.
 
+    kbroker usually keeps the offsets in its trash for a day. The command then shows how to restore them.
+
     \b
     Examples:
       kbroker group delete billing
@@ -185,6 +187,9 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
             refusals = {}
         names = [name for name in groups if name not in refusals]
         results = await in_portions(lambda name: or_error(delete_group(cluster, name)), names)
+        kept = await _kept_in_trash(
+            cluster, [name for name, error in zip(names, results, strict=True) if not error]
+        )
     deleted, failed = [], [f"{name}: {why}" for name, why in refusals.items()]
     for name, result in zip(names, results, strict=True):
         if isinstance(result, KafkaError):
@@ -193,8 +198,24 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
             deleted.append(name)
     if deleted or session.json:
         session.done(f"deleted {', '.join(deleted)}", {"deleted": deleted})
+    if kept:
+        undo = session.commands.line("trash restore", *kept, options=("--group",))
+        click.echo(printable(f"to undo this, run: {undo}"), err=True)
     if failed:
         raise Failure(printable("; ".join(failed)))
+
+
+async def _kept_in_trash(cluster: Cluster, deleted: list[str]) -> list[str]:
+    """Return the deleted groups whose offsets the brokers have kept. A failure here must not fail the deletion."""
+    from kbroker.client.errors import ClientError
+    from kbroker.client.trash.offsets import kept_groups
+    from kbroker.errors import KafkaError
+
+    try:
+        kept = await kept_groups(cluster, deleted) if deleted else set()
+    except (KafkaError, ClientError):
+        return []
+    return [name for name in deleted if name in kept]
 
 
 async def _ask_to_delete(session: Session, cluster: Cluster, names: Sequence[str]) -> dict[str, str]:

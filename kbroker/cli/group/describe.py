@@ -38,7 +38,7 @@ from kbroker.cli.terminal.output import (
 )
 from kbroker.client.errors import ClientError, Disconnected, OtherCluster, TlsRefused, Unreachable
 from kbroker.client.monitoring.open_transactions import Hold, Status, holds
-from kbroker.client.progress.lag import Progress, known_lag, progress_of, total_lag
+from kbroker.client.progress.lag import Progress, count_unknown, known_lag, progress_of, total_lag
 from kbroker.errors import KafkaError
 from kbroker.text.sizes import counted
 
@@ -521,7 +521,7 @@ def _print_tasks(described: Description) -> None:
 
 def _lag_in_words(rows: list[Progress]) -> str:
     """Return the group's total lag as text, including the number of partitions whose lag is unknown."""
-    lag, unknown = known_lag(row.lag for row in rows)
+    lag, unknown = known_lag(row.lag for row in rows), count_unknown(rows)
     if lag is None:
         return "unknown"
     return f"{lag}{f' + {unknown} partition{_plural_s(unknown)} unknown' if unknown else ''}"

@@ -87,8 +87,8 @@ def budget_of(*, is_asked: bool) -> Budget | None:
 
 def explain_unchecked_partitions(group: GroupStatus, *, is_asked: bool) -> None:
     """Say on stderr how many of a group's partitions could not be checked, and why."""
-    for doubt, tps in group.doubts.items():
-        _explain(counted(len(tps), "partition"), doubt, [group], is_asked=is_asked)
+    for doubt, rows in group.doubts.items():
+        _explain(counted(len(rows), "partition"), doubt, [group], is_asked=is_asked)
 
 
 def explain_unchecked_groups(groups: Iterable[GroupStatus], *, is_asked: bool) -> None:
@@ -117,7 +117,7 @@ def _explain(subject: str, doubt: Doubt, groups: Sequence[GroupStatus], *, is_as
         unreadable = {topic for group in groups for topic in group.unreadable}
         words = f"you are not authorized to read {_topics_in_words(unreadable)}"
     elif doubt is Doubt.HIDDEN:
-        hidden = {topic for group in groups for topic, _ in group.doubts[doubt]}
+        hidden = {row.tp[0] for group in groups for row in group.doubts[doubt]}
         words = f"you do not have the DESCRIBE permission on {_topics_in_words(hidden)}"
     elif doubt is Doubt.NOT_READ:
         words += ". A broker or its bucket may be down" if is_asked else ". Pass --time-lag to raise them"

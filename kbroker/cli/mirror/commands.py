@@ -265,8 +265,9 @@ async def promote(session: Session, origin: str | None, force: bool, dry_run: bo
     """Cut over: copy the remaining records, and make the topics writable.
 
     The command refuses while producers or consumers still use the topics at the source, or if a topic or group
-    differs from the source. A second promotion of a topic needs --rewind-group or --keep-group for each group with
-    offsets in another promoted topic.
+    differs from the source. It also refuses to migrate a group without its state topics, such as Kafka Streams
+    changelogs, unless --exclude names them. A second promotion of a topic needs --rewind-group or --keep-group for
+    each group with offsets in another promoted topic.
 
     \b
     Examples:

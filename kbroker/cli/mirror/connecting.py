@@ -27,7 +27,7 @@ from kbroker.cli.connecting.client_settings import (
 )
 from kbroker.cli.connecting.profiles import Choice, Profiles
 from kbroker.cli.terminal.output import printable
-from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin import topic_changes
 from kbroker.client.connection import CLIENT_ID as CLI_CLIENT_ID
 from kbroker.client.errors import Cause, ClientError
 from kbroker.client.settings import ClientSettings
@@ -113,7 +113,7 @@ async def mirror_of(
                 source,
                 target,
                 selection,
-                replicas=replicas or topics_and_configs.DEFAULTS,
+                replicas=replicas or topic_changes.DEFAULTS,
                 detail=detail,
             )
             yield Mirror(

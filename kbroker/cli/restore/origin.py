@@ -14,7 +14,8 @@ from kbroker.bucket.restore.topics import Life, SavedTopic
 from kbroker.bucket.store import ObjectMissing
 from kbroker.cli.advice.proposals import command_line
 from kbroker.cli.common import Failure
-from kbroker.cli.restore.wish import Wish, notice
+from kbroker.cli.restore.goal import notice
+from kbroker.cli.restore.wish import Wish
 from kbroker.cli.terminal.output import printable
 from kbroker.cli.terminal.progress import Progress
 from kbroker.cluster.restored_state import configs_for_copy

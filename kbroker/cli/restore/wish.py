@@ -1,37 +1,27 @@
-"""`Wish` holds the options of a topic restore, and builds the commands that its error messages suggest."""
+"""`Wish` holds the options of a restore from a backup, and builds the commands that its error messages suggest."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from uuid import UUID
 
-import click
-
 from kbroker.bucket.restore.points import time_text
-from kbroker.cli.terminal.output import printable
-from kbroker.client.commands import ClusterCommands
+from kbroker.cli.restore.goal import Goal
 from kbroker.model import uuid_text
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class Wish(Goal):
     """The command-line options of `kbroker backup restore`."""
 
     url: str
-    topic: str  # the topic's name in the backup
-    target: str  # the name of the topic to create in the cluster
     topic_id: UUID | None
     at_ms: int | None
     point: int | None
-    offsets: bool
     # The groups whose offsets are restored if `offsets` is set. An empty tuple means all groups.
     groups: tuple[str, ...]
     replication_factor: int | None
-    suspend_retention: bool
-    allow_partial: bool
     untiered: bool
-    commands: ClusterCommands
-    user: str  # the SASL user name, or empty without SASL or with a token
 
     def command(self, topic_id: UUID, target: str) -> str:
         """Return the command line of this restore, changed to restore the topic `topic_id` under the name `target`."""
@@ -56,12 +46,3 @@ class Wish:
     def other(self, *words: str) -> str:
         """Return the kbroker command line for `words`, with the options that connect to the same cluster."""
         return self.commands.line(words[0], options=words[1:])
-
-    def on_target(self, subcommand: str, *options: str) -> str:
-        """Return the command line that runs `subcommand` on the target topic, even if its name starts with a dash."""
-        return self.commands.line(subcommand, self.target, options=options)
-
-
-def notice(text: str) -> None:
-    """Print a line on stderr, so that stdout contains only the result."""
-    click.echo(printable(text), err=True)

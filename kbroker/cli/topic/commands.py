@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -21,7 +20,6 @@ from kbroker.cli.config import (
     config_pairs,
     must_be_known,
     refuse_set_and_unset,
-    warn,
 )
 from kbroker.cli.terminal.help_layout import Group
 from kbroker.cli.terminal.output import (
@@ -35,13 +33,11 @@ from kbroker.cli.terminal.output import (
     printable,
     prints,
 )
-from kbroker.cli.terminal.questions import is_asking
 from kbroker.cli.topic import stored_data, write_rates
 from kbroker.client.admin.config_sources import OF_THE_TOPIC
 
 if TYPE_CHECKING:
     from kbroker.client.cluster import Cluster
-    from kbroker.errors import KafkaError
 
 # The limits of the protocol's int32 partition count and int16 replication factor.
 PARTITIONS, REPLICAS = click.IntRange(1, (1 << 31) - 1), click.IntRange(1, (1 << 15) - 1)
@@ -130,7 +126,7 @@ def _new_names(ctx: click.Context, param: click.Parameter, names: tuple[str, ...
     "--replication-factor",
     "replicas",
     type=REPLICAS,
-    help="Number of replicas of each partition [default: the broker's default.replication.factor].",
+    help="Number of replicas of each partition [default: the cluster's default, which the topic follows as brokers join].",
 )
 @config_option
 @click.option("--if-not-exists", is_flag=True, help="Succeed without a change if a topic already exists.")
@@ -171,8 +167,11 @@ async def create(
                 continue
             results.append(result)
             if not session.json:
-                count = results[-1]["partitions"]
-                words = f"created {name} with {count} partition{'s' * (count != 1)}"
+                count, factor = result["partitions"], result["replication_factor"]
+                words = (
+                    f"created {name} with {count} partition{'s' * (count != 1)} "
+                    f"and {factor} replica{'s' * (factor != 1)}"
+                )
                 click.echo(words if results[-1]["created"] else f"{name} exists already")
     if session.json:
         session.document((results[0] if len(topics) == 1 else {}) | {"topics": results})
@@ -188,17 +187,17 @@ async def _create(
     configs: dict[str, str],
     may_exist: bool,
 ) -> dict[str, Any]:
-    from kbroker.client.admin import topics_and_configs
+    from kbroker.client.admin import topic_changes
     from kbroker.client.admin.topic_description import id_of
     from kbroker.config.hints import with_cure
     from kbroker.errors import ErrorCode, KafkaError
 
     try:
-        await topics_and_configs.create_topic(
+        await topic_changes.create_topic(
             cluster,
             name,
-            partitions=partitions or topics_and_configs.DEFAULTS,
-            replicas=replicas or topics_and_configs.DEFAULTS,
+            partitions=partitions or topic_changes.DEFAULTS,
+            replicas=replicas or topic_changes.DEFAULTS,
             configs=configs,
         )
         created = True
@@ -207,7 +206,13 @@ async def _create(
             raise with_cure(error, configs, clearing="omit {} to use the broker's default") from None
         created = False
     there = await cluster.topic(name)
-    return {"topic": name, "created": created, "partitions": len(there.partitions), "id": id_of(there)}
+    return {
+        "topic": name,
+        "created": created,
+        "partitions": len(there.partitions),
+        "replication_factor": len(there.partitions[0].replica_nodes),
+        "id": id_of(there),
+    }
 
 
 @topic.command("list")
@@ -306,68 +311,27 @@ async def describe(session: Session, topic: str, all_configs: bool) -> None:
     callback=refuse_dashes,
 )
 @click.option("--if-exists", is_flag=True, help="Ignore topics that do not exist.")
+@click.option("--purge", is_flag=True, help="Make the deletion final, by removing the topics from the trash.")
 @yes_option
 @remote
-async def delete(session: Session, topics: tuple[str, ...], if_exists: bool) -> None:
+async def delete(session: Session, topics: tuple[str, ...], if_exists: bool, purge: bool) -> None:
     """Delete topics and all their records.
 
     Before it asks for confirmation, the command counts the records, and names the groups that lose their offsets.
+
+    The trash usually keeps a deleted topic for a day, and the command prints how to restore it. Otherwise it warns that
+    the deletion is final. If the cluster has a bucket, the command first tries to create a restore point, except with
+    --purge.
 
     \b
     Examples:
       kbroker topic delete orders
       kbroker topic delete test-1 test-2 --if-exists --yes
+      kbroker topic delete leaked --purge
     """
-    from kbroker.cli.advice.fixes import say
-    from kbroker.client.admin import topics_and_configs
-    from kbroker.client.errors import error_of
-    from kbroker.errors import ErrorCode
+    from kbroker.cli.topic.deleting import run
 
-    async with session.cluster() as cluster:
-        if is_asking(yes=session.yes):
-            errors = await _delete_after_asking(session, cluster, topics)
-        else:
-            session.confirm(_deletion_question(topics))
-            errors = {
-                each.name or "": error_of(each)
-                for each in await topics_and_configs.delete_topics(cluster, list(topics))
-            }
-    missing = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
-    deleted = [name for name, error in errors.items() if error is None]
-    failed = [
-        f"{name}: {say(error)}"
-        for name, error in errors.items()
-        if error is not None and not (if_exists and error.code in missing)
-    ]
-    if deleted or session.json:
-        session.done(f"deleted {', '.join(deleted)}", {"deleted": deleted})
-    if failed:
-        raise Failure(printable("; ".join(failed)))
-
-
-async def _delete_after_asking(
-    session: Session, cluster: Cluster, names: Sequence[str]
-) -> dict[str, KafkaError | None]:
-    """Describe the topics that can be deleted, ask, and delete those very topics. Return each name's error or None."""
-    from kbroker.client.admin import topics_and_configs
-    from kbroker.client.errors import error_of
-    from kbroker.client.preview import deletions
-
-    session.settings.changes.require_writable()
-    names = list(dict.fromkeys(names))
-    found = {each.name: each for each in (await cluster.metadata(names)).topics}
-    errors = {name: error_of(found[name]) for name in names} | await deletions.check_topic_deletion(
-        cluster, names
-    )
-    if topics := [found[name] for name in names if errors[name] is None]:
-        warn(await deletions.topic_deletion_warnings(cluster, topics))
-        session.confirm(_deletion_question([each.name or "" for each in topics]))
-        errors |= await topics_and_configs.delete_described_topics(cluster, topics)
-    return errors
-
-
-def _deletion_question(names: Sequence[str]) -> str:
-    return f"delete {', '.join(names)} and all records in {'it' if len(names) == 1 else 'them'}?"
+    await run(session, topics, if_exists=if_exists, purge=purge)
 
 
 @topic.command()
@@ -416,7 +380,7 @@ async def alter(
       kbroker topic alter '*' --replication-factor 3
     """
     from kbroker.cli.topic.replication_factor import change_replication_factor
-    from kbroker.client.admin import topics_and_configs
+    from kbroker.client.admin import topic_changes, topics_and_configs
 
     only_replicas = partitions is None and not configs and not unset
     every = only_replicas and topic == "*"
@@ -434,7 +398,7 @@ async def alter(
                 session, cluster, topics_and_configs.TOPIC, topic, configs, unset, adds_partitions=added
             )
         if partitions is not None:
-            await topics_and_configs.add_partitions(cluster, topic, partitions)
+            await topic_changes.add_partitions(cluster, topic, partitions)
         words = "altered all topics" if every else f"altered {topic}"
         result = {"topic": topic, "partitions": partitions, "set": configs, "unset": list(unset)}
         if replicas is not None:

@@ -144,16 +144,24 @@ def _parsed(ctx: click.Context, param: click.Parameter, value: str | None) -> Po
     help="Delete only from this partition. Repeatable.",
 )
 @click.option("--dry-run", is_flag=True, help="Preview the new start offsets without deleting anything.")
+@click.option(
+    "--purge",
+    is_flag=True,
+    help="Make the deletion final, by removing all deleted records of these partitions from the trash.",
+)
 @yes_option
 @remote
 @prints(DELETIONS)
 async def delete_records(
-    session: Session, topic: str, where: Position, partitions: tuple[int, ...], dry_run: bool
+    session: Session, topic: str, where: Position, partitions: tuple[int, ...], dry_run: bool, purge: bool
 ) -> None:
     """Delete the records before an offset or a time.
 
     This advances the log start offset of each partition. "frees" is the disk space of all replicas. A segment file
     is removed only when all its records are deleted.
+
+    The trash usually keeps the records for a day, and gives up their space when the disk needs it. The command prints
+    how to restore them, or warns that the deletion is final.
 
     \b
     Examples:
@@ -161,10 +169,13 @@ async def delete_records(
       kbroker topic delete-records orders --partition 0 --before 1500
     """
     from kbroker.cli.advice.fixes import say
+    from kbroker.cli.topic.deleting import Purge, make_final
+    from kbroker.cli.trash.hints import print_undo
     from kbroker.client.admin import maintenance
     from kbroker.client.admin.segments import segments_of
     from kbroker.client.admin.tiers import tiers_of
     from kbroker.client.preview import deletions
+    from kbroker.client.trash import undo
 
     async with session.cluster() as cluster:
         indexes = await _chosen(cluster, topic, partitions)
@@ -172,12 +183,16 @@ async def delete_records(
         topic_id = (await cluster.topic(topic)).topic_id
         starts, wanted = await _cuts(cluster, topic, indexes, where)
         cuts = {index: offset for index, offset in wanted.items() if offset > starts[index]}
+        doomed = {index: range(starts[index], offset) for index, offset in cuts.items()}
+        forecast = (
+            await undo.forecast_records(cluster, topic) if cuts and not purge else undo.Forecast({}, [])
+        )
+        if not dry_run and is_asking(yes=session.yes):
+            warn(await deletions.record_deletion_warnings(cluster, topic, doomed))
+        warn(forecast.warnings)
         if not dry_run:
-            doomed = {index: range(starts[index], offset) for index, offset in cuts.items()}
-            if is_asking(yes=session.yes):
-                warn(await deletions.record_deletion_warnings(cluster, topic, doomed))
-            count = sum(map(len, doomed.values()))
-            session.confirm(f"permanently delete about {counted(count, 'record')} from {topic}?")
+            verb = "permanently delete" if purge or forecast.is_final else "delete"
+            session.confirm(f"{verb} about {counted(sum(map(len, doomed.values())), 'record')} from {topic}?")
         segments = await segments_of(cluster, topic)
         present = await cluster.topic(topic)
         if present.topic_id != topic_id:
@@ -188,11 +203,20 @@ async def delete_records(
         tiers = await tiers_of(cluster, [topic], {each.leader_id for each in present.partitions})
         results = {} if dry_run else await maintenance.delete_records(cluster, topic, cuts)
         errors = [each for each in results.values() if not isinstance(each, int)]
+        after = wanted | {index: each if isinstance(each, int) else None for index, each in results.items()}
+        failed, restoring = [], undo.Undo([])
+        if purge and not dry_run:
+            below = [after.get(index) or 0 for index in range(len(present.partitions))]
+            failed = await make_final(session, cluster, {topic: Purge(present, below)} if any(below) else {})
+            if errors:
+                warn(["partitions that failed were not purged. Run the command again"])
+        elif not dry_run:
+            gone = {index: cut for index, cut in doomed.items() if after[index] is not None}
+            restoring = await undo.undo_records(cluster, forecast, topic, gone, session.commands)
         # Fetch the segments again, because the last segment is kept if it has received new records meanwhile.
         if results and segments is not None:
             segments = segments.updated(await segments_of(cluster, topic) or segments)
     name_silent_brokers(cluster)
-    after = wanted | {index: each if isinstance(each, int) else None for index, each in results.items()}
     rows = [{"partition": index, "from": starts.get(index), "to": after.get(index)} for index in indexes]
     rows = [row | _space(row, segments) for row in rows]
     session.show(DELETIONS, rows, beside={"topic": topic, "dry_run": dry_run})
@@ -203,13 +227,16 @@ async def delete_records(
                 err=True,
             )
         click.echo(_space_in_words(rows, segments, dry_run=dry_run, is_tiered=bool(tiers)), err=True)
+    print_undo(forecast, restoring, of_records=True)
     if errors:
-        raise Failure(say(deletions.explained_refusal(topic, errors[0])))
-    if missing := [str(index) for index in indexes if index not in wanted]:
-        raise Failure(
+        failed.append(say(deletions.explained_refusal(topic, errors[0])))
+    elif missing := [str(index) for index in indexes if index not in wanted]:
+        failed.append(
             f"nothing was deleted in partition {', '.join(missing)}. Check the partitions with "
             f"`{session.commands.line('cluster status')}`"
         )
+    if failed:
+        raise Failure("; ".join(failed))
 
 
 async def _check(cluster: Cluster, topic: str, *, dry_run: bool) -> None:

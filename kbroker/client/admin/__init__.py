@@ -1,7 +1,7 @@
 """Admin calls: the requests that describe or change topics, groups, users and brokers.
 
-- `topics_and_configs` has the calls for topics, partitions, configs and offsets. `config_sources` lists where a
-  config's value can come from.
+- `topic_changes` creates, grows and deletes topics.
+- `topics_and_configs` has the calls for configs and offsets. `config_sources` lists where a config's value can come from.
 - `topic_description` collects a topic's partitions and offsets for display. `hidden_topics` finds the topics that ACLs
   hide from the user.
 - `positions` resolves a time, an offset or a distance from the end to offsets, and `position_text` parses such a

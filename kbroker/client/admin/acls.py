@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any
+from typing import Any, Unpack
 
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, error_of, raise_error
+from kbroker.client.errors import ClientError, raise_error, raise_first
+from kbroker.client.sending import Options
 from kbroker.client.tasks import in_portions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import OWN_FEATURE
@@ -37,10 +38,9 @@ UPGRADE = "upgrade all brokers to kbroker 0.6.0 or Kafka 4.4 (metadata.version 4
 
 async def describe(cluster: Cluster, filters: Sequence[AclFilter]) -> list[Acl]:
     """Return the ACLs that match any of the filters, sorted by resource."""
-    connection = await cluster.any()
     requests = [DescribeAclsRequest(**_fields(wanted)) for wanted in filters]
     found: set[Acl] = set()
-    for response in await in_portions(connection.ask, requests):
+    for response in await in_portions(cluster.send, requests):
         raise_error(response)
         found.update(
             Acl(
@@ -124,50 +124,53 @@ def _covers_host(host: str, other: str) -> bool:
 
 async def create(cluster: Cluster, acls: Sequence[Acl]) -> None:
     """Create ACLs, and raise KafkaError for the first rejected ACL."""
-    await cluster.retry(lambda: _raise_first(try_create(cluster, acls)))
+    raise_first(await create_each(cluster, acls))
 
 
 async def delete(cluster: Cluster, acls: Sequence[Acl]) -> None:
     """Delete exactly these ACLs, and raise KafkaError for the first rejected ACL."""
-    await cluster.retry(lambda: _raise_first(try_delete(cluster, acls)))
+    raise_first(await delete_each(cluster, acls))
 
 
-async def _raise_first(attempt: Awaitable[list[KafkaError | None]]) -> None:
-    for error in filter(None, await attempt):
-        raise error
-
-
-async def try_create(cluster: Cluster, acls: Sequence[Acl]) -> list[KafkaError | None]:
-    """Send one request that creates ACLs, and return the error of each ACL.
+async def create_each(cluster: Cluster, acls: Sequence[Acl]) -> list[KafkaError | None]:
+    """Create ACLs with one request, and return the error of each ACL.
 
     Raises KafkaError, and creates nothing, if the cluster would ignore any of the ACLs.
     """
     for acl in await ignored(cluster, acls):
         why = f"this cluster does not support ACLs for networks such as {acl.host}. To use them, {UPGRADE}"
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, why)
-    creations = [
-        AclCreation(
-            resource_type=acl.resource,
-            resource_name=acl.name,
-            resource_pattern_type=acl.pattern,
-            principal=acl.principal,
-            host=acl.host,
-            operation=acl.operation,
-            permission_type=acl.permission,
-        )
-        for acl in acls
-    ]
-    response = await (await cluster.controller()).ask(CreateAclsRequest(creations=creations))
-    return list(map(error_of, response.results))
+    results = await cluster.send_each(
+        acls,
+        lambda some: CreateAclsRequest(creations=list(map(_creation, some))),
+        lambda response, some: dict(zip(some, response.results, strict=False)),
+    )
+    return [results[acl].error for acl in acls]
 
 
-async def try_delete(cluster: Cluster, acls: Sequence[Acl]) -> list[KafkaError | None]:
-    """Send one request that deletes exactly these ACLs, and return the error of each ACL."""
-    request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_fields(acl)) for acl in acls])
-    return [
-        next(filter(None, map(error_of, (result, *result.matching_acls))), None)
-        for result in (await (await cluster.controller()).ask(request)).filter_results
-    ]
+async def delete_each(
+    cluster: Cluster, acls: Sequence[Acl], **options: Unpack[Options]
+) -> list[KafkaError | None]:
+    """Delete exactly these ACLs with one request, and return the error of each ACL."""
+    results = await cluster.send_each(
+        acls,
+        lambda some: DeleteAclsRequest(filters=[DeleteAclsFilter(**_fields(acl)) for acl in some]),
+        lambda response, some: dict(zip(some, response.filter_results, strict=False)),
+        **options,
+    )
+    return [results[acl].error for acl in acls]
+
+
+def _creation(acl: Acl) -> AclCreation:
+    return AclCreation(
+        resource_type=acl.resource,
+        resource_name=acl.name,
+        resource_pattern_type=acl.pattern,
+        principal=acl.principal,
+        host=acl.host,
+        operation=acl.operation,
+        permission_type=acl.permission,
+    )
 
 
 def _fields(wanted: Acl | AclFilter) -> dict[str, Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -11,20 +10,19 @@ from typing import NamedTuple
 
 from kbroker.client.admin import topics_and_configs
 from kbroker.client.cluster import Cluster
-from kbroker.client.connection import Connection
-from kbroker.client.errors import ClientError, Disconnected, TooOld, Unreachable, raise_error
+from kbroker.client.errors import ApiMissing, ClientError, OutcomeUnknown, TooOld, Unreachable
 from kbroker.client.tasks import each_result
 from kbroker.config.tiering import COPY_DISABLE, DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_left_out
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.cluster import DescribeClusterRequest
 from kbroker.protocol.messages.own import (
     CreateRestorePointRequest,
     DescribeBackupRequest,
     DescribeBackupResponse,
 )
+from kbroker.security.acls import Operation
 
 TIMEOUT_SECONDS = 60
-# The delay before a request for a restore point is retried.
-RETRY_SECONDS = 0.25
 _TIMEOUT_MS_MAX = 2**31 - 1
 _BACKUP_KEYS = (COPY_DISABLE, DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE)
 
@@ -47,41 +45,32 @@ async def create_point(cluster: Cluster, timeout_seconds: float = TIMEOUT_SECOND
     KAFKA_STORAGE_ERROR if the bucket rejects a request, or REQUEST_TIMED_OUT with the reason for the last failure.
     """
     deadline = time.monotonic() + timeout_seconds
-    await cluster.any()  # connect before the retry loop, so that a wrong address fails immediately
-    while True:
-        try:
-            return await _ask_controller(cluster, max(deadline - time.monotonic(), 0))
-        except (Disconnected, Unreachable) as error:
-            why = str(error)
-        except KafkaError as error:
-            if error.code == ErrorCode.NOT_CONTROLLER:
-                status = cluster.commands.line("cluster status")
-                why = f"no broker is the controller. To see which voters are missing, run `{status}`"
-            elif error.code == ErrorCode.REQUEST_TIMED_OUT:
-                why = error.message or error.code.name
-            else:
-                raise
-        if time.monotonic() + RETRY_SECONDS >= deadline:
-            raise KafkaError(
-                ErrorCode.REQUEST_TIMED_OUT,
-                f"no complete restore point was created within {timeout_seconds:g} s: {why}",
+
+    def request(_: list[int]) -> CreateRestorePointRequest:
+        left_ms = max(int((deadline - time.monotonic()) * 1000), 0)
+        return CreateRestorePointRequest(timeout_ms=min(left_ms, _TIMEOUT_MS_MAX))
+
+    await cluster.any()  # connect first, so that a wrong address is not reported as a timeout
+    try:
+        [(response, error, _)] = (
+            await cluster.send_each(
+                [0],
+                request,
+                lambda response, _: {0: response},
+                patient=True,
+                within=timeout_seconds + cluster.short_wait_seconds,
+                retry_seconds=timeout_seconds,
             )
-        await asyncio.sleep(RETRY_SECONDS)
-
-
-async def _ask_controller(cluster: Cluster, seconds: float) -> RestorePoint:
-    await cluster.metadata([])
-    if cluster.controller_id not in cluster.brokers:
-        raise KafkaError(ErrorCode.NOT_CONTROLLER)
-    controller = await cluster.broker(cluster.controller_id, patient=True)
-    if not controller.offers(CreateRestorePointRequest):
+        ).values()
+    except ApiMissing:
         raise TooOld(
-            f"the controller at {controller.address} cannot create restore points on request. This requires "
-            "kbroker 0.11 or later on all brokers"
-        )
-    request = CreateRestorePointRequest(timeout_ms=min(int(seconds * 1000), _TIMEOUT_MS_MAX))
-    response = await controller.ask(request, within=seconds + cluster.short_wait_seconds)
-    raise_error(response)
+            "the controller cannot create restore points on request. This requires kbroker 0.11 or later on all "
+            "brokers"
+        ) from None
+    except Unreachable as unreachable:
+        response, error = None, KafkaError(ErrorCode.NETWORK_EXCEPTION, str(unreachable))
+    if error is not None:
+        raise _failure(cluster, error.error if isinstance(error, OutcomeUnknown) else error, timeout_seconds)
     return RestorePoint(
         response.url,
         response.point,
@@ -92,9 +81,39 @@ async def _ask_controller(cluster: Cluster, seconds: float) -> RestorePoint:
     )
 
 
-async def _describe_backup(connection: Connection) -> DescribeBackupResponse | None:
+def _failure(cluster: Cluster, error: KafkaError, seconds: float) -> KafkaError:
+    if error.code is ErrorCode.NOT_CONTROLLER:
+        status = cluster.commands.line("cluster status")
+        why = f"no broker is the controller. To see which voters are missing, run `{status}`"
+    elif error.code in (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NETWORK_EXCEPTION):
+        why = error.message or error.code.name
+    else:
+        return error
+    return KafkaError(
+        ErrorCode.REQUEST_TIMED_OUT, f"no complete restore point was created within {seconds:g} s: {why}"
+    )
+
+
+async def _describe_backup(cluster: Cluster, node: int | None = None) -> DescribeBackupResponse | None:
     """Return a broker's backup status, or None if the broker does not support the request."""
-    return await connection.ask(DescribeBackupRequest()) if connection.offers(DescribeBackupRequest) else None
+    response: DescribeBackupResponse | None = await cluster.send_if_offered(DescribeBackupRequest(), node)
+    return response
+
+
+async def is_allowed(cluster: Cluster, operation: Operation) -> bool:
+    """Return whether the user has this permission on a kbroker cluster. Unlike a denied request, this is not audited."""
+    request = DescribeClusterRequest(include_cluster_authorized_operations=True)
+    operations = (await cluster.send(request, newest=0)).cluster_authorized_operations
+    return bool(max(operations, 0) >> operation & 1)
+
+
+async def may_create_point(cluster: Cluster) -> bool:
+    """Return whether the cluster has a bucket and the user may create a restore point. Sends no request that is denied."""
+    return (
+        (await cluster.any()).offers(CreateRestorePointRequest)
+        and await is_allowed(cluster, Operation.ALTER)
+        and await backup_url(cluster) is not None
+    )
 
 
 async def lacks_bucket(cluster: Cluster) -> bool:
@@ -102,26 +121,22 @@ async def lacks_bucket(cluster: Cluster) -> bool:
 
     Return False if the broker denies the request or does not support it, like Apache Kafka.
     """
-    backup = await _describe_backup(await cluster.any())
+    backup = await _describe_backup(cluster)
     return backup is not None and not (backup.url or backup.error_code)
 
 
 async def backup_url(cluster: Cluster) -> str | None:
     """Return the URL that the cluster backs up to, or None if it has no bucket or does not report one."""
     with suppress(KafkaError, ClientError):
-        if (backup := await _describe_backup(await cluster.any())) is not None:
+        if (backup := await _describe_backup(cluster)) is not None:
             return backup.url or None
     return None
 
 
 async def missing_url_warnings(cluster: Cluster) -> list[str]:
     """Return a warning for each broker that has no backup bucket configured although another broker has one."""
-
-    async def describe(node: int) -> DescribeBackupResponse | None:
-        return await _describe_backup(await cluster.broker(node))
-
     await cluster.metadata([])
-    responses = await cluster.ask_each(list(cluster.brokers), describe)
+    responses = await cluster.ask_each(list(cluster.brokers), lambda node: _describe_backup(cluster, node))
     backups = {node: each for node, each in responses.items() if each is not None and not each.error_code}
     urls = Counter(each.url for each in backups.values() if each.url)
     return [
@@ -139,7 +154,7 @@ async def left_out_warnings(cluster: Cluster, changes: Mapping[str, Mapping[str,
     `changes` has the new config values by topic. The value None unsets a config.
     """
     changes = {topic: values for topic, values in changes.items() if values.keys() & _BACKUP_KEYS}
-    if not changes or (backup := await _describe_backup(await cluster.any())) is None:
+    if not changes or (backup := await _describe_backup(cluster)) is None:
         return []
     # If the user may not describe the backup, assume that there is one, so that the warning is not omitted.
     is_denied = bool(backup.error_code)

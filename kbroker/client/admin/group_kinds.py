@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kbroker.client.connection import Connection
+from kbroker.client.cluster import Cluster
 from kbroker.client.errors import raise_error
+from kbroker.client.routing import TRANSIENT
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, ProtocolError
 from kbroker.model import PartitionKey
 from kbroker.protocol.messages import consumer_protocol
 from kbroker.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
 from kbroker.protocol.messages.groups import DescribeGroupsRequest
-from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.share_groups import ShareGroupDescribeRequest
 from kbroker.protocol.wire import Message
 
@@ -68,34 +68,33 @@ class _Api(NamedTuple):
     """The describe request for one group type, and the function that parses a group in its response."""
 
     request: Callable[[list[str]], Message]
-    read: Callable[[Connection, Any], Awaitable[Description | None]]
+    read: Callable[[Cluster, Any], Awaitable[Description | None]]
     not_of_the_kind: tuple[ErrorCode, ...] = _NOT_OF_THE_KIND
 
 
-async def describe_as(kind: str, coordinator: Connection, group: str) -> Description | None:
+async def describe_as(cluster: Cluster, kind: str, group: str) -> Description | None:
     """Describe a group with the API for `kind`. Return None if the coordinator has no such group of that type."""
     api = _APIS[kind]
-    for found in await _ask(coordinator, api.request([group])):
+    for found in await _ask(cluster, api.request([group])):
         if found.error_code not in api.not_of_the_kind:
             raise_error(found)
-            return await api.read(coordinator, found)
+            return await api.read(cluster, found)
     return None
 
 
-async def describe_all_as(kind: str, coordinator: Connection, groups: list[str]) -> dict[str, Description]:
+async def describe_all_as(cluster: Cluster, kind: str, groups: list[str]) -> dict[str, Description]:
     """Describe one coordinator's groups with one request. Groups of another type, or with an error, are omitted."""
     api = _APIS[kind]
-    told = [found for found in await _ask(coordinator, api.request(groups)) if not found.error_code]
-    return {
-        each.group_id: each for each in await all_of(api.read(coordinator, found) for found in told) if each
-    }
+    told = [found for found in await _ask(cluster, api.request(groups), TRANSIENT) if not found.error_code]
+    return {each.group_id: each for each in await all_of(api.read(cluster, found) for found in told) if each}
 
 
-async def _ask(coordinator: Connection, request: Message) -> list[Any]:
-    return list((await coordinator.ask(request)).groups) if coordinator.offers(type(request)) else []
+async def _ask(cluster: Cluster, request: Message, final: frozenset[ErrorCode] = frozenset()) -> list[Any]:
+    response = await cluster.send_if_offered(request, final=final)
+    return [] if response is None else list(response.groups)
 
 
-async def _classic(coordinator: Connection, found: Any) -> Description | None:
+async def _classic(cluster: Cluster, found: Any) -> Description | None:
     if found.group_state == DEAD:  # before v6, a broker reports an unknown group as Dead
         return None
     members = [
@@ -122,7 +121,7 @@ def _classic_partitions(assignment: bytes) -> list[PartitionKey]:
     return sorted((each.topic, index) for each in read.assigned_partitions for index in each.partitions)
 
 
-async def _consumer(coordinator: Connection, found: Any) -> Description:
+async def _consumer(cluster: Cluster, found: Any) -> Description:
     members = [
         Member(
             each.member_id,
@@ -142,7 +141,7 @@ async def _consumer(coordinator: Connection, found: Any) -> Description:
     )
 
 
-async def _share(coordinator: Connection, found: Any) -> Description:
+async def _share(cluster: Cluster, found: Any) -> Description:
     members = [
         Member(
             each.member_id,
@@ -169,7 +168,7 @@ def _streams_request(groups: list[str]) -> Message:
     return StreamsGroupDescribeRequest(group_ids=groups)
 
 
-async def _streams(coordinator: Connection, found: Any) -> Description:
+async def _streams(cluster: Cluster, found: Any) -> Description:
     subtopologies = (found.topology and found.topology.subtopologies) or []
     inputs = {
         each.subtopology_id: [*each.source_topics, *(topic.name for topic in each.repartition_source_topics)]
@@ -178,9 +177,8 @@ async def _streams(coordinator: Connection, found: Any) -> Description:
     names = {topic.name for each in subtopologies for topic in each.state_changelog_topics}.union(
         *inputs.values()
     )
-    asked = [MetadataRequestTopic(name=name) for name in sorted(names)]
-    topics = (await coordinator.ask(MetadataRequest(topics=asked, allow_auto_topic_creation=False))).topics
-    counts = {topic.name: len(topic.partitions) for topic in topics}
+    topics = (await cluster.metadata(sorted(names))).topics
+    counts = {topic.name or "": len(topic.partitions) for topic in topics}
     members = [
         Member(
             each.member_id,

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from functools import partial
 from typing import NamedTuple
 
 from kbroker.client.admin import share_offsets
 from kbroker.client.admin.group_kinds import CONSUMER, KINDS, Description, describe_as
-from kbroker.client.admin.partial_changes import Commits
+from kbroker.client.admin.partial_changes import check_commits
 from kbroker.client.cluster import Cluster
-from kbroker.client.connection import Connection
 from kbroker.client.errors import error_about, error_of, raise_error
+from kbroker.client.routing import TRANSIENT
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol.messages.groups import (
@@ -30,6 +29,7 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchRequestTopic,
+    OffsetFetchRequestTopics,
 )
 
 OFFSETS_TOPIC = "__consumer_offsets"
@@ -50,12 +50,9 @@ async def list_groups(cluster: Cluster) -> list[ListedGroup]:
     await cluster.metadata([])
 
     async def groups_of(node: int) -> list[ListedGroup]:
-        async def ask() -> list[ListedGroup]:
-            response = await (await cluster.broker(node)).ask(ListGroupsRequest())
-            raise_error(response)
-            return list(response.groups)
-
-        return await cluster.retry(ask)
+        response = await cluster.send(ListGroupsRequest(), node)
+        raise_error(response)
+        return list(response.groups)
 
     silent_before = set(cluster.silent)
     found = await cluster.ask_each(list(cluster.brokers), groups_of)
@@ -112,25 +109,16 @@ async def describe_listed(cluster: Cluster, listed: ListedGroup) -> Description 
 
 async def _of_any_kind(cluster: Cluster, group: str, *, likely: str = "") -> Description | None:
     for kind in sorted(KINDS, key=lambda kind: kind != likely):
-        if described := await cluster.retry(partial(_describe, cluster, group, kind)):
+        if described := await describe_as(cluster, kind, group):
             return described
     return None
 
 
-async def _describe(cluster: Cluster, group: str, kind: str) -> Description | None:
-    return await describe_as(kind, await cluster.coordinator(group), group)
-
-
 async def delete_group(cluster: Cluster, group: str) -> None:
     """Delete an empty group and its offsets."""
-
-    async def delete() -> None:
-        response = await (await cluster.coordinator(group)).ask(DeleteGroupsRequest(groups_names=[group]))
-        error = error_of(response.results[0])
-        if error is not None:
-            raise KafkaError(error.code, f"there is no group {group!r}" if error.code == _NOT_FOUND else None)
-
-    await cluster.retry(delete)
+    error = error_of((await cluster.send(DeleteGroupsRequest(groups_names=[group]))).results[0])
+    if error is not None:
+        raise KafkaError(error.code, f"there is no group {group!r}" if error.code == _NOT_FOUND else None)
 
 
 _NOT_FOUND = ErrorCode.GROUP_ID_NOT_FOUND
@@ -148,24 +136,18 @@ async def committed(
     For a share group without `tps`, return the start offsets. `require_stable` waits for open transactions.
     """
     request = OffsetFetchRequest(group_id=group, topics=None if tps is None else _by_topic(tps))
-
-    async def fetch() -> dict[PartitionKey, Committed]:
-        coordinator = await cluster.coordinator(group)
-        request.require_stable = require_stable and coordinator.version(OffsetFetchRequest) >= 7
-        response = await coordinator.ask(request, oldest=2, newest=ONE_GROUP)
-        raise_error(response)
-        found = {}
-        for topic in response.topics:
-            for part in topic.partitions:
-                if part.error_code:
-                    raise error_about(f"{topic.name}-{part.partition_index}", part.error_code)
-                if part.committed_offset >= 0:
-                    found[topic.name, part.partition_index] = Committed(
-                        part.committed_offset, part.metadata or "", part.committed_leader_epoch
-                    )
-        return found
-
-    found = await cluster.retry(fetch)
+    request.require_stable = require_stable and (await cluster.any()).version(OffsetFetchRequest) >= 7
+    response = await cluster.send(request, oldest=2, newest=ONE_GROUP)
+    raise_error(response)
+    found = {}
+    for topic in response.topics:
+        for part in topic.partitions:
+            if part.error_code:
+                raise error_about(f"{topic.name}-{part.partition_index}", part.error_code)
+            if part.committed_offset >= 0:
+                found[topic.name, part.partition_index] = Committed(
+                    part.committed_offset, part.metadata or "", part.committed_leader_epoch
+                )
     if found or tps is not None or not await share_offsets.is_share_group(cluster, group):
         return found
     starts = (await share_offsets.start_offsets(cluster, group)).items()
@@ -175,16 +157,16 @@ async def committed(
 async def pending_in_transactions(
     cluster: Cluster, group: str, tps: Iterable[PartitionKey]
 ) -> set[PartitionKey]:
-    """Return those of `tps` in which an open transaction has sent an offset for the group. Asks only once."""
+    """Return those of `tps` in which an open transaction has sent an offset for the group."""
     request = OffsetFetchRequest(group_id=group, topics=_by_topic(tps), require_stable=True)
-    coordinator = await cluster.coordinator(group)
-    response = await coordinator.ask(request, oldest=ONE_GROUP, newest=ONE_GROUP)
+    pending = frozenset({ErrorCode.UNSTABLE_OFFSET_COMMIT})
+    response = await cluster.send(request, oldest=ONE_GROUP, newest=ONE_GROUP, final=pending)
     raise_error(response)
     return {
         (topic.name, part.partition_index)
         for topic in response.topics
         for part in topic.partitions
-        if part.error_code == ErrorCode.UNSTABLE_OFFSET_COMMIT
+        if part.error_code in pending
     }
 
 
@@ -195,18 +177,26 @@ def _by_topic(tps: Iterable[PartitionKey]) -> list[OffsetFetchRequestTopic]:
     return [OffsetFetchRequestTopic(name=name, partition_indexes=parts) for name, parts in topics.items()]
 
 
-async def committed_of_all(coordinator: Connection, groups: list[str]) -> dict[str, dict[PartitionKey, int]]:
-    """Return the committed offsets of one coordinator's groups with a single request.
+async def committed_of_all(
+    cluster: Cluster, groups: list[str], tps: Iterable[PartitionKey] | None = None
+) -> dict[str, dict[PartitionKey, int]]:
+    """Return the committed offsets of one coordinator's groups in `tps`, or in all partitions, with a single request.
 
     Groups with an error are omitted. The result is empty before Kafka 3.0, which cannot batch OffsetFetch.
     """
-    if not groups or coordinator.version(OffsetFetchRequest) <= ONE_GROUP:
+    if not groups or (await cluster.any()).version(OffsetFetchRequest) <= ONE_GROUP:
         return {}
+    topics = None
+    if tps is not None:
+        topics = [
+            OffsetFetchRequestTopics(name=each.name, partition_indexes=each.partition_indexes)
+            for each in _by_topic(tps)
+        ]
     request = OffsetFetchRequest(
-        groups=[OffsetFetchRequestGroup(group_id=group, topics=None) for group in groups]
+        groups=[OffsetFetchRequestGroup(group_id=group, topics=topics) for group in groups]
     )
     found = {}
-    for group in (await coordinator.ask(request, newest=TOPIC_NAMES)).groups:
+    for group in (await cluster.send(request, newest=TOPIC_NAMES, final=TRANSIENT)).groups:
         parts = [(topic.name, part) for topic in group.topics for part in topic.partitions]
         if not group.error_code and not any(part.error_code for _, part in parts):
             found[group.group_id] = {
@@ -230,35 +220,33 @@ async def commit(
 
     Raises PartlyApplied if the coordinator accepts only some of the offsets.
     """
-    topics: dict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
-    for (topic, partition), offset in offsets.items():
-        text = "" if metadata is None else metadata[topic, partition]
-        topics[topic].append(
-            OffsetCommitRequestPartition(
-                partition_index=partition, committed_offset=offset, committed_metadata=text
+
+    def request(tps: list[PartitionKey]) -> OffsetCommitRequest:
+        topics: dict[str, list[OffsetCommitRequestPartition]] = defaultdict(list)
+        for tp in tps:
+            text = "" if metadata is None else metadata[tp]
+            topics[tp[0]].append(
+                OffsetCommitRequestPartition(
+                    partition_index=tp[1], committed_offset=offsets[tp], committed_metadata=text
+                )
             )
+        return OffsetCommitRequest(
+            group_id=group,
+            generation_id_or_member_epoch=generation,
+            member_id=member_id,
+            topics=[OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()],
         )
-    request = OffsetCommitRequest(
-        group_id=group,
-        generation_id_or_member_epoch=generation,
-        member_id=member_id,
-        topics=[OffsetCommitRequestTopic(name=name, partitions=parts) for name, parts in topics.items()],
+
+    results = await cluster.send_each(
+        offsets,
+        request,
+        lambda response, _: {
+            (topic.name, part.partition_index): part for topic in response.topics for part in topic.partitions
+        },
+        newest=TOPIC_NAMES,
     )
-
-    commits = Commits(group)
-
-    async def send() -> None:
-        response = await (await cluster.coordinator(group)).ask(request, newest=TOPIC_NAMES)
-        commits.check(
-            {
-                (topic.name, part.partition_index): part.error_code
-                for topic in response.topics
-                for part in topic.partitions
-            }
-        )
-
     try:
-        await cluster.retry(send)
+        check_commits(group, results)
     except KafkaError as error:
         if member_id or error.code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
             raise
@@ -277,21 +265,14 @@ async def delete_offsets(
         group_id=group,
         topics=[OffsetDeleteRequestTopic(name=name, partitions=parts) for name, parts in topics.items()],
     )
-
-    async def delete() -> dict[PartitionKey, KafkaError | None]:
-        response = await (await cluster.coordinator(group)).ask(request)
+    response = await cluster.send(request)
+    if response.error_code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
         raise_error(response)
         return {
             (topic.name, part.partition_index): error_of(part)
             for topic in response.topics
             for part in topic.partitions
         }
-
-    try:
-        return await cluster.retry(delete)
-    except KafkaError as error:
-        if error.code != _NOT_FOUND or not await share_offsets.is_share_group(cluster, group):
-            raise
     for topic, partition in (await committed(cluster, group)).keys() - set(tps):
         if topic in topics:
             why = f"a share group's offsets can only be deleted for whole topics. Specify {topic}-{partition} too"

@@ -11,11 +11,12 @@ import re
 from collections.abc import Sequence
 
 from kbroker.client.admin import acls
+from kbroker.client.admin.topics_and_configs import NAMES_PER_REQUEST
 from kbroker.client.cluster import Cluster
+from kbroker.client.tasks import portions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import AclFilter, Resource
 
-NAMES_PER_REQUEST = 200
 # A placeholder name, to test the topics that only a wildcard ACL covers.
 UNLISTED_NAME = "kbroker-any-other-topic"
 
@@ -24,8 +25,8 @@ async def undescribable(cluster: Cluster, names: Sequence[str]) -> list[str]:
     """Return the names of topics that this login may not describe, whether they exist or not."""
     return [
         topic.name or ""
-        for at in range(0, len(names), NAMES_PER_REQUEST)
-        for topic in (await cluster.metadata(list(names[at : at + NAMES_PER_REQUEST]))).topics
+        for some in portions(names, NAMES_PER_REQUEST)
+        for topic in (await cluster.metadata(list(some))).topics
         if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
     ]
 

@@ -36,7 +36,7 @@ async def disk_use(
     request = DescribeLogDirsRequest(topics=None if topics is None else asked)
 
     async def ask(node: int) -> DiskUse | None:
-        response = await (await cluster.broker(node)).ask(request)
+        response = await cluster.send(request, node)
         if response.error_code and or_nothing:
             return None
         raise_error(response)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from functools import partial
+from typing import NamedTuple
 
 from kbroker.client.admin.topics_and_configs import TIMEOUT_MS
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import TooOld, error_about, error_of, raise_error
+from kbroker.client.errors import TooOld, error_of, raise_error, with_subject
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol.messages.cluster import ElectLeadersRequest, TopicPartitions
@@ -23,47 +22,31 @@ async def delete_records(
 
     Return each partition's new log start offset or error.
     """
-    results: dict[int, int | KafkaError] = {}
-    left = dict(before)
 
-    async def ask(offsets: dict[int, int], node: int) -> None:
-        parts = [DeleteRecordsPartition(partition_index=index, offset=at) for index, at in offsets.items()]
-        request = DeleteRecordsRequest(
+    def request(tps: list[PartitionKey]) -> DeleteRecordsRequest:
+        parts = [DeleteRecordsPartition(partition_index=index, offset=before[index]) for _, index in tps]
+        return DeleteRecordsRequest(
             topics=[DeleteRecordsTopic(name=topic, partitions=parts)], timeout_ms=TIMEOUT_MS
         )
-        for part in (await (await cluster.broker(node)).ask(request)).topics[0].partitions:
-            index, code = part.partition_index, part.error_code
-            results[index] = error_about(f"{topic}-{index}", code) if code else part.low_watermark
-            if code != ErrorCode.NOT_LEADER_OR_FOLLOWER:
-                del left[index]
 
-    async def ask_all() -> None:
-        by_leader: dict[int, dict[int, int]] = defaultdict(dict)
-        for index, offset in left.items():
-            by_leader[await cluster.leader_id(topic, index)][index] = offset
-        for node, offsets in by_leader.items():
-            await ask(offsets, node)
-        if left:
-            raise error_about(f"{topic}-{min(left)}", ErrorCode.NOT_LEADER_OR_FOLLOWER)
-
-    await cluster.retry(ask_all)
-    return results
+    results = await cluster.send_each(
+        [(topic, index) for index in before],
+        request,
+        lambda response, _: {(topic, part.partition_index): part for part in response.topics[0].partitions},
+    )
+    return {
+        index: with_subject(f"{topic}-{index}", each.error) if each.error else each.entry.low_watermark
+        for (_, index), each in results.items()
+    }
 
 
 async def accept_loss(cluster: Cluster, topics: list[str]) -> list[str]:
     """Clear the data loss reports of these topics, or of all topics if the list is empty. Return the affected topics."""
-
-    async def ask() -> list[str]:
-        connection = await cluster.controller()
-        if not connection.offers(AcceptLossRequest):
-            raise TooOld(
-                f"the broker at {connection.address} does not track data loss. This requires kbroker 0.12 or later"
-            )
-        response = await connection.ask(AcceptLossRequest(topics=topics))
-        raise_error(response)
-        return list(response.topics)
-
-    return await cluster.retry(ask)
+    response = await cluster.send_if_offered(AcceptLossRequest(topics=topics))
+    if response is None:
+        raise TooOld("the controller does not track data loss. This requires kbroker 0.12 or later")
+    raise_error(response)
+    return list(response.topics)
 
 
 async def reuse_offsets(
@@ -76,10 +59,10 @@ async def reuse_offsets(
     """
 
     async def ask(node: int) -> list[WaitingPartition]:
-        connection = await cluster.broker(node)
-        if not connection.offers(ReuseOffsetsRequest):  # a broker without this API never waits for the bucket
+        request = ReuseOffsetsRequest(topics=topics, validate_only=validate_only)
+        response = await cluster.send_if_offered(request, node)
+        if response is None:  # a broker without this API never waits for the bucket
             return []
-        response = await connection.ask(ReuseOffsetsRequest(topics=topics, validate_only=validate_only))
         raise_error(response)
         return list(response.partitions)
 
@@ -90,29 +73,36 @@ async def reuse_offsets(
     )
 
 
-async def elect(
-    cluster: Cluster, topics: Sequence[str], *, unclean: bool
-) -> dict[PartitionKey, KafkaError | None]:
-    """Run preferred or unclean leader elections in `topics`, or in all topics if it is empty.
+class Elections(NamedTuple):
+    """The result of a request for leader elections."""
 
-    Return the error, or None on success, for each partition that needed an election.
-    """
-    named = [
-        TopicPartitions(
-            topic=topic.name or "", partitions=[each.partition_index for each in topic.partitions]
-        )
+    errors: dict[
+        PartitionKey, KafkaError | None
+    ]  # of each partition that needed an election, None on success
+    # False if an earlier attempt has an unknown outcome. The partitions that it elected no longer need an election, so
+    # `errors` omits them.
+    is_complete: bool
+
+
+async def elect(cluster: Cluster, topics: Sequence[str], *, unclean: bool) -> Elections:
+    """Run preferred or unclean leader elections in `topics`, or in all topics if it is empty."""
+    partitions = {
+        topic.name or "": [each.partition_index for each in topic.partitions]
         for topic in await cluster.topics(topics)
-    ]
+    }
+    return await elect_in(cluster, partitions, unclean=unclean)
+
+
+async def elect_in(cluster: Cluster, partitions: Mapping[str, list[int]], *, unclean: bool) -> Elections:
+    """Run leader elections in these partitions of each topic, or in all topics if there are none."""
+    named = [TopicPartitions(topic=name, partitions=indexes) for name, indexes in partitions.items()]
     request = ElectLeadersRequest(election_type=int(unclean), topic_partitions=named or None)
-    return await cluster.retry(partial(_elect, cluster, request))
-
-
-async def _elect(cluster: Cluster, request: ElectLeadersRequest) -> dict[PartitionKey, KafkaError | None]:
-    response = await (await cluster.controller()).ask(request, oldest=1)
-    raise_error(response)
-    return {
+    result = await cluster.exchange(request, oldest=1)
+    raise_error(response := result.response_to(request))
+    errors = {
         (topic.topic, each.partition_id): error_of(each)
         for topic in response.replica_election_results
         for each in topic.partition_result
         if each.error_code != ErrorCode.ELECTION_NOT_NEEDED
     }
+    return Elections(errors, is_complete=not result.may_be_changed)

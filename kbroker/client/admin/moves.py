@@ -28,15 +28,10 @@ async def alter_moves(
 
 
 async def _ask_controller(cluster: Cluster, request: Message) -> Any:
-    async def ask() -> Any:
-        controller = await cluster.controller()
-        if not controller.offers(type(request)):
-            raise TooOld(
-                f"the controller at {controller.address} cannot move replicas automatically. This requires "
-                "kbroker 0.4 or later on all brokers"
-            )
-        response = await controller.ask(request)
-        raise_error(response)
-        return response
-
-    return await cluster.retry(ask)
+    response = await cluster.send_if_offered(request)
+    if response is None:
+        raise TooOld(
+            "the controller cannot move replicas automatically. This requires kbroker 0.4 or later on all brokers"
+        )
+    raise_error(response)
+    return response

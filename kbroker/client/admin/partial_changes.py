@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import groupby
 
-from kbroker.client.errors import SENTENCES, error_about
+from kbroker.client.errors import SENTENCES, OutcomeUnknown, with_subject
+from kbroker.client.sending import Result
 from kbroker.errors import KafkaError
 from kbroker.model import PartitionKey
 
@@ -14,29 +15,23 @@ class PartlyApplied(KafkaError):
     """The brokers made one part of a change and rejected the rest. The message says which part was made."""
 
 
-class Commits:
-    """Collects the results of all attempts to set a group's offsets, since a retry does not undo an earlier attempt."""
-
-    def __init__(self, group: str) -> None:
-        self._group = group
-        self._accepted: set[PartitionKey] = set()
-
-    def check(self, codes: Mapping[PartitionKey, int]) -> None:
-        """Record the error code of each partition in one response, and raise the first error."""
-        self._accepted.update(tp for tp, code in codes.items() if not code)
-        code = next(filter(None, codes.values()), 0)
-        if not code:
-            return
-        error = error_about(f"offsets of group {self._group} were rejected", code)
-        if not self._accepted:
-            raise error
-        if rejected := codes.keys() - self._accepted:
-            raise PartlyApplied(
-                error.code,
-                f"only some offsets of group {self._group} were changed. The group was moved in "
-                f"{listed_partitions(self._accepted)}, but not in {listed_partitions(rejected)}: "
-                f"{SENTENCES.get(error.code, 'the broker rejected the offsets')}",
-            )
+def check_commits(group: str, results: Mapping[PartitionKey, Result]) -> None:
+    """Raise the first error of a change to a group's offsets, or PartlyApplied if other partitions were accepted."""
+    errors = {tp: each.error for tp, each in results.items() if each.error}
+    for error in errors.values():
+        if isinstance(error, OutcomeUnknown):
+            raise with_subject(f"offsets of group {group}", error)
+    if not errors:
+        return
+    first, accepted = next(iter(errors.values())), results.keys() - errors.keys()
+    if not accepted:
+        raise with_subject(f"offsets of group {group} were rejected", first)
+    raise PartlyApplied(
+        first.code,
+        f"only some offsets of group {group} were changed. The group was moved in "
+        f"{listed_partitions(accepted)}, but not in {listed_partitions(errors)}: "
+        f"{SENTENCES.get(first.code, 'the broker rejected the offsets')}",
+    )
 
 
 def listed_partitions(tps: Iterable[PartitionKey]) -> str:

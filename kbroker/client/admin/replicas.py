@@ -35,21 +35,16 @@ def plan(
     free bytes in `rooms` for the partition's size are preferred.
     """
     targets: Targets = {}
-    changing = {
-        (topic.name or "", each.partition_index): each
-        for topic in topics
-        for each in topic.partitions
-        if factor != len(moving.get((topic.name or "", each.partition_index), each.replica_nodes))
-    }
+    partitions = changing(topics, factor, moving)
     held = Counter(
         broker
-        for each in changing.values()
+        for each in partitions.values()
         if len(each.replica_nodes) < factor
         for broker in each.replica_nodes
     )
     led: Counter[int] = Counter()
     left = dict(rooms or {})
-    for tp, partition in changing.items():
+    for tp, partition in partitions.items():
         size = (sizes or {}).get(tp, 0)
         full = {broker for broker, room in left.items() if room < size}
         chosen = _choose(partition, racks, factor, held, cordoned, full)
@@ -64,6 +59,29 @@ def plan(
         led[first] += 1
         targets[tp] = [first, *(each for each in chosen if each != first)]
     return targets
+
+
+def changing(
+    topics: Sequence[MetadataResponseTopic], factor: int, moving: Targets
+) -> dict[tuple[str, int], MetadataResponsePartition]:
+    """Return the partitions that neither have `factor` replicas nor are being moved to that many."""
+    return {
+        (topic.name or "", each.partition_index): each
+        for topic in topics
+        for each in topic.partitions
+        if factor != len(moving.get((topic.name or "", each.partition_index), each.replica_nodes))
+    }
+
+
+def unchanged(topics: Sequence[MetadataResponseTopic], moving: Targets) -> Targets:
+    """Return a reassignment that moves nothing, for one partition of each topic.
+
+    Such a reassignment tells the controller that a user has specified the topic's replication factor.
+    """
+    firsts = {
+        (topic.name or "", each.partition_index): each for topic in topics for each in topic.partitions[:1]
+    }
+    return {tp: moving.get(tp, each.replica_nodes) for tp, each in firsts.items()}
 
 
 def _choose(
@@ -98,28 +116,19 @@ async def reassign(cluster: Cluster, targets: Targets) -> None:
     topics = {name: ReassignableTopic(name=name) for name, _ in targets}
     for (name, index), replicas in targets.items():
         topics[name].partitions.append(ReassignablePartition(partition_index=index, replicas=replicas))
-    request = AlterPartitionReassignmentsRequest(topics=list(topics.values()))
-
-    async def send() -> None:
-        response = await (await cluster.controller()).ask(request)
-        for result in (response, *(each for topic in response.responses for each in topic.partitions)):
-            raise_error(result)
-
-    await cluster.retry(send)
+    response = await cluster.send(AlterPartitionReassignmentsRequest(topics=list(topics.values())))
+    for result in (response, *(each for topic in response.responses for each in topic.partitions)):
+        raise_error(result)
 
 
 async def moves(cluster: Cluster) -> Targets:
     """Return the target replicas of each partition that is being reassigned."""
-
-    async def ask() -> Targets:
-        response = await (await cluster.controller()).ask(ListPartitionReassignmentsRequest())
-        raise_error(response)
-        return {
-            (topic.name, each.partition_index): [
-                one for one in each.replicas if one not in each.removing_replicas
-            ]
-            for topic in response.topics
-            for each in topic.partitions
-        }
-
-    return await cluster.retry(ask)
+    response = await cluster.send(ListPartitionReassignmentsRequest())
+    raise_error(response)
+    return {
+        (topic.name, each.partition_index): [
+            one for one in each.replicas if one not in each.removing_replicas
+        ]
+        for topic in response.topics
+        for each in topic.partitions
+    }

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
 from kbroker.client.cluster import Cluster
-from kbroker.protocol.messages.own import DescribeSegmentsRequest, DescribeSegmentsResponse, RemovableSegment
+from kbroker.protocol.messages.own import DescribeSegmentsRequest, RemovableSegment
 
 
 class TopicSegments(NamedTuple):
@@ -51,14 +52,7 @@ async def segments_of(cluster: Cluster, topic: str) -> TopicSegments | None:
 
     Return None if any broker denies the request or does not support it.
     """
-
-    async def ask(node: int) -> DescribeSegmentsResponse | None:
-        connection = await cluster.broker(node)
-        if not connection.offers(DescribeSegmentsRequest):
-            return None
-        response: DescribeSegmentsResponse = await connection.ask(DescribeSegmentsRequest(topic=topic))
-        return response
-
+    ask = partial(cluster.send_if_offered, DescribeSegmentsRequest(topic=topic))
     found = TopicSegments({})
     for node, response in (await cluster.ask_each(list(cluster.brokers), ask)).items():
         if response is None or response.error_code:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, describe_as
-from kbroker.client.admin.partial_changes import Commits
+from kbroker.client.admin.partial_changes import check_commits
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import error_about, error_of, raise_error
 from kbroker.errors import KafkaError
@@ -24,61 +24,50 @@ class Start(NamedTuple):
 
 async def is_share_group(cluster: Cluster, group: str) -> bool:
     """Tell whether a group exists and is a share group."""
-
-    async def ask() -> bool:
-        return await describe_as(SHARE, await cluster.coordinator(group), group) is not None
-
-    return await cluster.retry(ask)
+    return await describe_as(cluster, SHARE, group) is not None
 
 
 async def start_offsets(cluster: Cluster, group: str) -> dict[PartitionKey, Start]:
     """Return the start offset of each partition that the group was ever assigned."""
     asked = m.DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)
-
-    async def describe() -> dict[PartitionKey, Start]:
-        coordinator = await cluster.coordinator(group)
-        [response] = (await coordinator.ask(m.DescribeShareGroupOffsetsRequest(groups=[asked]))).groups
-        raise_error(response)
-        found = {}
-        for topic in response.topics:
-            for part in topic.partitions:
-                if part.error_code:
-                    raise error_about(f"{topic.topic_name}-{part.partition_index}", part.error_code)
-                offset, lag = (None if number < 0 else number for number in (part.start_offset, part.lag))
-                found[topic.topic_name, part.partition_index] = Start(offset, part.leader_epoch, lag)
-        return found
-
-    return await cluster.retry(describe)
+    [response] = (await cluster.send(m.DescribeShareGroupOffsetsRequest(groups=[asked]))).groups
+    raise_error(response)
+    found = {}
+    for topic in response.topics:
+        for part in topic.partitions:
+            if part.error_code:
+                raise error_about(f"{topic.topic_name}-{part.partition_index}", part.error_code)
+            offset, lag = (None if number < 0 else number for number in (part.start_offset, part.lag))
+            found[topic.topic_name, part.partition_index] = Start(offset, part.leader_epoch, lag)
+    return found
 
 
 async def set_start_offsets(cluster: Cluster, group: str, offsets: Mapping[PartitionKey, int]) -> None:
     """Set start offsets of a group without members. A group that does not exist is created."""
-    topics: dict[str, list[m.AlterShareGroupOffsetsRequestPartition]] = {}
-    for (topic, partition), offset in offsets.items():
-        wanted = m.AlterShareGroupOffsetsRequestPartition(partition_index=partition, start_offset=offset)
-        topics.setdefault(topic, []).append(wanted)
-    request = m.AlterShareGroupOffsetsRequest(
-        group_id=group,
-        topics=[
-            m.AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=of)
-            for name, of in topics.items()
-        ],
-    )
 
-    commits = Commits(group)
-
-    async def alter() -> None:
-        response = await (await cluster.coordinator(group)).ask(request)
-        raise_error(response)
-        commits.check(
-            {
-                (topic.topic_name, part.partition_index): part.error_code
-                for topic in response.responses
-                for part in topic.partitions
-            }
+    def request(tps: list[PartitionKey]) -> m.AlterShareGroupOffsetsRequest:
+        topics: dict[str, list[m.AlterShareGroupOffsetsRequestPartition]] = {}
+        for tp in tps:
+            wanted = m.AlterShareGroupOffsetsRequestPartition(partition_index=tp[1], start_offset=offsets[tp])
+            topics.setdefault(tp[0], []).append(wanted)
+        return m.AlterShareGroupOffsetsRequest(
+            group_id=group,
+            topics=[
+                m.AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=of)
+                for name, of in topics.items()
+            ],
         )
 
-    await cluster.retry(alter)
+    results = await cluster.send_each(
+        offsets,
+        request,
+        lambda response, _: {
+            (topic.topic_name, part.partition_index): part
+            for topic in response.responses
+            for part in topic.partitions
+        },
+    )
+    check_commits(group, results)
 
 
 async def delete_start_offsets(
@@ -88,10 +77,6 @@ async def delete_start_offsets(
     request = m.DeleteShareGroupOffsetsRequest(
         group_id=group, topics=[m.DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in topics]
     )
-
-    async def delete() -> dict[str, KafkaError | None]:
-        response = await (await cluster.coordinator(group)).ask(request)
-        raise_error(response)
-        return {topic.topic_name: error_of(topic) for topic in response.responses}
-
-    return await cluster.retry(delete)
+    response = await cluster.send(request)
+    raise_error(response)
+    return {topic.topic_name: error_of(topic) for topic in response.responses}

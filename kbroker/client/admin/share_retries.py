@@ -26,10 +26,8 @@ async def retries_of(cluster: Cluster, group: str) -> Retries:
     """Collect a share group's retries and expired locks from all brokers. The result is empty for Apache Kafka."""
 
     async def ask(node: int) -> DescribeRetriesResponse:
-        connection = await cluster.broker(node)
-        if not connection.offers(DescribeRetriesRequest):
-            return DescribeRetriesResponse()
-        response: DescribeRetriesResponse = await connection.ask(DescribeRetriesRequest(group_id=group))
+        request = DescribeRetriesRequest(group_id=group)
+        response = await cluster.send_if_offered(request, node) or DescribeRetriesResponse()
         raise_error(response)
         return response
 

@@ -1,6 +1,7 @@
 """`Survey` is a snapshot of what all brokers report about their cluster. `health` evaluates it.
 
-Brokers that do not respond, and information that the user is not authorized to see, are omitted.
+Brokers that do not respond, and information that the user is not authorized to see, are omitted. Error codes are
+not retried, because a survey must also be quick when the cluster has no controller.
 """
 
 from __future__ import annotations
@@ -8,16 +9,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from kbroker.client.admin.hidden_topics import can_hide_topics, undescribable
 from kbroker.client.admin.log_dirs import DiskUse, disk_use
 from kbroker.client.admin.tiers import tiers_of
-from kbroker.client.admin.topics_and_configs import TOPIC
+from kbroker.client.admin.topics_and_configs import TOPIC, describe_configs_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
 from kbroker.client.errors import Silent
-from kbroker.errors import ErrorCode
+from kbroker.client.routing import ANY_BROKER, TRANSIENT
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, PartitionKey
 from kbroker.protocol.messages.cluster import (
     DescribeClusterRequest,
@@ -27,7 +29,6 @@ from kbroker.protocol.messages.cluster import (
     PartitionData,
     TopicData,
 )
-from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
 from kbroker.protocol.messages.own import (
     DescribeBackupRequest,
@@ -44,6 +45,8 @@ from kbroker.protocol.messages.own import (
     Saturation,
     TopicLoss,
 )
+from kbroker.protocol.messages.trash import DescribeTrashRequest
+from kbroker.protocol.wire import Message
 
 # A broker that knows no controller is asked again after this time: an election may be under way.
 ELECTION_SECONDS = 3.0
@@ -113,11 +116,13 @@ class Survey:
     ignored_encryption: Mapping[int, str] = field(default_factory=dict)
     histories: Mapping[int, DescribeHistoryResponse] = field(default_factory=dict)
     losses: Sequence[TopicLoss] = ()
+    # For each existing topic of which the trash has records that a config has deleted: when the first ones expire.
+    deleted_by_config: Mapping[str, int] = field(default_factory=dict)
     tiers: Mapping[PartitionKey, PartitionTiers] = field(default_factory=dict)
 
 
 async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
-    """Collect the state of all brokers. `with_plan` adds the backup, tiers, history, data losses and planned moves."""
+    """Collect the state of all brokers. `with_plan` adds the backup, tiers, history, losses, trash and planned moves."""
     await cluster.metadata([])
     # Run both concurrently, so that the waits for an unresponsive broker and a missing controller overlap.
     quorum, disks = await asyncio.gather(_quorum(cluster), disk_use(cluster, or_nothing=True))
@@ -163,6 +168,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         lacking_bucket=sorted(node for node, each in backups.items() if each.needs_bucket),
         histories=histories,
         losses=await lost_partitions(cluster) if with_plan else (),
+        deleted_by_config=await _deleted_by_config(cluster, list(histories)),
         tiers=tiers,
     )
 
@@ -181,10 +187,9 @@ async def _quorum(cluster: Cluster) -> Quorum:
     log = TopicData(topic_name=CLUSTER_METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])
     for pause in (0.0, ELECTION_SECONDS):
         await asyncio.sleep(pause)
-        connection = await cluster.any()
-        if not connection.offers(DescribeQuorumRequest):
+        response = await cluster.send_if_offered(DescribeQuorumRequest(topics=[log]))
+        if response is None:
             return Quorum()
-        response = await connection.ask(DescribeQuorumRequest(topics=[log]))
         if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
             return Quorum(is_denied=True)
         part = next((part for topic in response.topics for part in topic.partitions), None)
@@ -192,9 +197,8 @@ async def _quorum(cluster: Cluster) -> Quorum:
             return Quorum()
         if not part.error_code:
             voters = frozenset(each.replica_id for each in part.current_voters)
-            return Quorum(
-                True, part.leader_id, voters, are_brokers=connection.offers(DescribeRefusalsRequest)
-            )
+            are_brokers = (await cluster.any()).offers(DescribeRefusalsRequest)
+            return Quorum(True, part.leader_id, voters, are_brokers=are_brokers)
     return Quorum(False, None, frozenset(each.node_id for each in response.nodes) or None)
 
 
@@ -203,7 +207,7 @@ async def fenced_brokers(cluster: Cluster) -> dict[int, Member]:
     connection = await cluster.any()
     if connection.versions.get(DescribeClusterRequest.API_KEY, (0, 0))[1] < WITH_FENCED_BROKERS:
         return {}
-    response = await connection.ask(DescribeClusterRequest(include_fenced_brokers=True))
+    response = await cluster.send(DescribeClusterRequest(include_fenced_brokers=True), final=TRANSIENT)
     return {
         each.broker_id: Member(Address(each.host, each.port), each.rack, True)
         for each in response.brokers
@@ -212,35 +216,33 @@ async def fenced_brokers(cluster: Cluster) -> dict[int, Member]:
 
 
 async def _refusals(cluster: Cluster, node: int) -> DescribeRefusalsResponse:
-    connection = await cluster.broker(node)
-    if not connection.offers(DescribeRefusalsRequest):
-        return DescribeRefusalsResponse()
-    response: DescribeRefusalsResponse = await connection.ask(DescribeRefusalsRequest())
-    return response
+    return await _ask(cluster, DescribeRefusalsRequest(), node) or DescribeRefusalsResponse()
 
 
 async def _backup(cluster: Cluster, node: int) -> DescribeBackupResponse:
-    connection = await cluster.broker(node)
-    if not connection.offers(DescribeBackupRequest):
-        return DescribeBackupResponse()
-    response: DescribeBackupResponse = await connection.ask(DescribeBackupRequest())
-    return response
+    return await _ask(cluster, DescribeBackupRequest(), node) or DescribeBackupResponse()
 
 
 async def _history(cluster: Cluster, node: int) -> DescribeHistoryResponse:
-    connection = await cluster.broker(node)
-    if not connection.offers(DescribeHistoryRequest):
-        return DescribeHistoryResponse()
-    response: DescribeHistoryResponse = await connection.ask(DescribeHistoryRequest())
-    return response
+    return await _ask(cluster, DescribeHistoryRequest(), node) or DescribeHistoryResponse()
+
+
+async def _deleted_by_config(cluster: Cluster, nodes: list[int]) -> dict[str, int]:
+    request = DescribeTrashRequest(only_by_config=True)
+    responses = await cluster.ask_each(nodes, lambda node: _ask(cluster, request, node))
+    entries = [entry for each in responses.values() if each is not None for entry in each.entries]
+    entries.sort(key=lambda each: (each.topic, -each.until_ms))
+    return {each.topic: each.until_ms for each in entries}
+
+
+async def _ask(cluster: Cluster, request: Message, node: int | None = None) -> Any:
+    return await cluster.send_if_offered(request, node, final=TRANSIENT)
 
 
 async def lost_partitions(cluster: Cluster) -> list[TopicLoss]:
     """Return the reported data losses that an operator has not accepted yet."""
-    connection = await cluster.any()
-    if not connection.offers(DescribeLostPartitionsRequest):
-        return []
-    return list((await connection.ask(DescribeLostPartitionsRequest())).losses)
+    response = await _ask(cluster, DescribeLostPartitionsRequest())
+    return [] if response is None else list(response.losses)
 
 
 async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, MinInSync]:
@@ -248,49 +250,33 @@ async def _min_in_sync(cluster: Cluster, topics: Sequence[MetadataResponseTopic]
     names = [
         topic.name or "" for topic in topics if any(len(part.replica_nodes) > 1 for part in topic.partitions)
     ]
-    if not names:
-        return {}
-    resources = [
-        DescribeConfigsResource(
-            resource_type=TOPIC, resource_name=name, configuration_keys=["min.insync.replicas"]
-        )
-        for name in names
-    ]
-    response = await (await cluster.any()).ask(DescribeConfigsRequest(resources=resources), oldest=1)
-    denied = {
-        result.resource_name: MinInSync(is_denied=True)
-        for result in response.results
-        if result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    }
-    return denied | {
-        result.resource_name: MinInSync(int(config.value or 1), config.config_source != DEFAULT_CONFIG)
-        for result in response.results
-        for config in result.configs
-    }
+    found = {}
+    async for name, configs in describe_configs_of(
+        cluster, TOPIC, names, ["min.insync.replicas"], per_request=len(names), final=TRANSIENT
+    ):
+        if not isinstance(configs, KafkaError):
+            for each in configs:
+                found[name] = MinInSync(int(each.value or 1), each.config_source != DEFAULT_CONFIG)
+        elif configs.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            found[name] = MinInSync(is_denied=True)
+    return found
 
 
 async def _moves(cluster: Cluster) -> dict[PartitionKey, OngoingPartitionReassignment] | None:
-    connection = await cluster.any()
-    if not connection.offers(ListPartitionReassignmentsRequest):
-        return {}
     try:
-        response = await connection.ask(
-            ListPartitionReassignmentsRequest(), within=cluster.short_wait_seconds
+        response = await cluster.send_if_offered(
+            ListPartitionReassignmentsRequest(),
+            ANY_BROKER,
+            within=cluster.short_wait_seconds,
+            final=TRANSIENT,
         )
     except Silent:  # the quorum has probably just lost its majority
         return None
-    return {
-        (topic.name, each.partition_index): each for topic in response.topics for each in topic.partitions
-    }
+    topics = () if response is None else response.topics
+    return {(topic.name, each.partition_index): each for topic in topics for each in topic.partitions}
 
 
 async def _plan(cluster: Cluster, controller: int | None) -> DescribeMovesResponse | None:
-    async def ask(node: int) -> DescribeMovesResponse | None:
-        connection = await cluster.broker(node)
-        if not connection.offers(DescribeMovesRequest):
-            return None
-        response: DescribeMovesResponse = await connection.ask(DescribeMovesRequest())
-        return None if response.error_code else response
-
-    responses = await cluster.ask_each([node for node in cluster.brokers if node == controller], ask)
-    return next(iter(responses.values()), None)
+    nodes = [node for node in cluster.brokers if node == controller]
+    responses = await cluster.ask_each(nodes, lambda node: _ask(cluster, DescribeMovesRequest(), node))
+    return next((each for each in responses.values() if each is not None and not each.error_code), None)

@@ -8,7 +8,12 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Connection
 from kbroker.client.errors import raise_error
 from kbroker.model import PartitionKey
-from kbroker.protocol.messages.own import DescribeTiersRequest, PartitionTiers, TopicTiers
+from kbroker.protocol.messages.own import (
+    DescribeTiersRequest,
+    DescribeTiersResponse,
+    PartitionTiers,
+    TopicTiers,
+)
 
 
 async def tiers_of(
@@ -17,7 +22,7 @@ async def tiers_of(
     """Return the tiered partitions of some topics, or of all, whose leaders are among `nodes` and respond."""
 
     async def ask(node: int) -> list[TopicTiers]:
-        return await _ask(await cluster.broker(node), topics)
+        return _topics_in(await cluster.send_if_offered(DescribeTiersRequest(topics=topics), node))
 
     responses = await cluster.ask_each(cluster.brokers.keys() & nodes, ask)
     return {
@@ -33,15 +38,16 @@ async def may_be_remote(leader: Connection, tp: PartitionKey, offset: int) -> bo
 
     Also True if the broker no longer leads the tiered partition.
     """
+    if not leader.offers(DescribeTiersRequest):
+        return False
     return any(
         all(offset < each.local_start for each in topic.partitions if each.partition == tp[1])
-        for topic in await _ask(leader, [tp[0]])
+        for topic in _topics_in(await leader.ask(DescribeTiersRequest(topics=[tp[0]])))
     )
 
 
-async def _ask(connection: Connection, topics: list[str] | None) -> list[TopicTiers]:
-    if not connection.offers(DescribeTiersRequest):
+def _topics_in(response: DescribeTiersResponse | None) -> list[TopicTiers]:
+    if response is None:
         return []
-    response = await connection.ask(DescribeTiersRequest(topics=topics))
     raise_error(response)
     return list(response.topics)

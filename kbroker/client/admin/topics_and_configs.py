@@ -1,17 +1,23 @@
-"""Admin calls for topics, partitions, configs and offsets. Each call sends its request to the responsible broker."""
+"""Admin calls for the configs of topics, groups and brokers, and for the offsets of partitions.
+
+A call for several topics returns a result for each. The call for one topic wraps it, and raises the topic's error.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, Unpack
 
 from kbroker.client.admin.config_sources import DEFAULT
 from kbroker.client.admin.isolation import READ_UNCOMMITTED
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import code_of, error_about, error_of, raise_error
+from kbroker.client.errors import code_of, error_about, raise_error, raise_first
+from kbroker.client.routing import BROKER_RESOURCE, TRANSIENT
+from kbroker.client.sending import Options
+from kbroker.client.tasks import portions
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol.messages.configs import (
@@ -32,18 +38,6 @@ from kbroker.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
-from kbroker.protocol.messages.topics import (
-    CreatableReplicaAssignment,
-    CreatableTopic,
-    CreatableTopicConfig,
-    CreatableTopicResult,
-    CreatePartitionsRequest,
-    CreatePartitionsTopic,
-    CreateTopicsRequest,
-    DeletableTopicResult,
-    DeleteTopicsRequest,
-    DeleteTopicState,
-)
 
 if TYPE_CHECKING:
     from kbroker.config.options import Option
@@ -52,9 +46,16 @@ if TYPE_CHECKING:
 EARLIEST, LATEST = -2, -1  # ListOffsets' special timestamps
 TIMEOUT_MS = 30_000
 ASK_AGAIN_SECONDS = 0.25
-TOPIC, BROKER, GROUP = 2, 4, 32  # config resource types
+TOPIC, BROKER, GROUP = 2, BROKER_RESOURCE, 32  # config resource types
 SET, DELETE = 0, 1  # IncrementalAlterConfigs' operations
-DEFAULTS = -1  # as a partition count or replication factor, selects the broker's default (KIP-464)
+# The maximum number of topics or groups in one request, where all of them would make the request or its response large.
+# Brokers accept 10,000 changes per request, and each topic config counts as one.
+NAMES_PER_REQUEST = 200
+# A broker may not have heard of a topic that was just created.
+NOT_YET_KNOWN = frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
+
+# Pairs of a config and its new value. The value None deletes the config.
+ConfigChanges = Collection[tuple[str, str | None]]
 
 
 class OffsetAtTime(NamedTuple):
@@ -62,48 +63,6 @@ class OffsetAtTime(NamedTuple):
 
     offset: int
     timestamp: int
-
-
-async def create_topic(
-    cluster: Cluster,
-    name: str,
-    *,
-    partitions: int,
-    replicas: int,
-    configs: Mapping[str, str],
-    assignment: Sequence[list[int]] = (),
-) -> CreatableTopicResult:
-    """Create a topic, and wait until each of its partitions has a leader.
-
-    `assignment` lists the replicas of each partition.
-    """
-    topic = CreatableTopic(
-        name=name,
-        num_partitions=partitions,
-        replication_factor=replicas,
-        assignments=[
-            CreatableReplicaAssignment(partition_index=index, broker_ids=brokers)
-            for index, brokers in enumerate(assignment)
-        ],
-        configs=[CreatableTopicConfig(name=key, value=value) for key, value in configs.items()],
-    )
-    request = CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS)
-
-    async def create() -> CreatableTopicResult:
-        [result] = (await (await cluster.controller()).ask(request, oldest=4)).topics
-        raise_error(result)
-        assert isinstance(result, CreatableTopicResult)
-        return result
-
-    async def led() -> None:
-        topic = await cluster.topic(name)
-        for part in topic.partitions:
-            if part.leader_id < 0:
-                raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE)
-
-    created = await cluster.retry(create)
-    await cluster.retry(led, also=frozenset({ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}))
-    return created
 
 
 def is_denied(topic: MetadataResponseTopic, operation: int) -> bool:
@@ -114,76 +73,61 @@ def is_denied(topic: MetadataResponseTopic, operation: int) -> bool:
     return (rights := topic.topic_authorized_operations) >= 0 and not rights >> operation & 1
 
 
-async def delete_topics(cluster: Cluster, names: list[str]) -> list[DeletableTopicResult]:
-    """Delete topics, and return the result for each topic."""
-    controller = await cluster.controller()
-    response = await controller.ask(DeleteTopicsRequest(topic_names=names, timeout_ms=TIMEOUT_MS), newest=5)
-    return list(response.responses)
+async def describe_configs_of(
+    cluster: Cluster,
+    kind: int,
+    names: Sequence[str],
+    keys: list[str] | None = None,
+    *,
+    synonyms: bool = False,
+    documentation: bool = False,
+    per_request: int | None = None,
+    following: set[str] | None = None,
+    **options: Unpack[Options],
+) -> AsyncIterator[tuple[str, list[DescribeConfigsResourceResult] | KafkaError]]:
+    """Yield the name of each topic or group with its configs or its error. A broker must be the only name.
 
-
-async def delete_described_topics(
-    cluster: Cluster, topics: Sequence[MetadataResponseTopic]
-) -> dict[str, KafkaError | None]:
-    """Delete exactly these topics, and return each one's error by name. A newer topic of the same name is kept.
-
-    Before Kafka 2.8, topics have no ids and are deleted by name.
+    One request describes at most `per_request` names, by default NAMES_PER_REQUEST. The topics whose replication factor
+    follows the cluster are added to `following`.
     """
-    names = {bytes(each.topic_id): each.name or "" for each in topics}
-    controller = await cluster.controller()
-    if controller.version(DeleteTopicsRequest) < 6 or not all(map(any, names)):
-        results = await delete_topics(cluster, [each.name or "" for each in topics])
-        return {each.name or "": error_of(each) for each in results}
-    request = DeleteTopicsRequest(
-        topics=[DeleteTopicState(topic_id=id) for id in names], timeout_ms=TIMEOUT_MS
-    )
-    gone = KafkaError(
-        ErrorCode.UNKNOWN_TOPIC_ID,
-        "the topic was already deleted, and a new topic with the same name would not be affected",
-    )
-    return {
-        names[bytes(each.topic_id)]: gone if each.error_code == gone.code else error_of(each)
-        for each in (await controller.ask(request)).responses
-    }
+
+    def request(some: list[str]) -> DescribeConfigsRequest:
+        resources = [
+            DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys)
+            for name in some
+        ]
+        return DescribeConfigsRequest(
+            resources=resources,
+            include_synonyms=synonyms,
+            include_documentation=documentation,
+            include_follows_cluster=following is not None,
+        )
+
+    for some in portions(names, per_request or NAMES_PER_REQUEST):
+        results = await cluster.send_each(
+            some, request, lambda response, _: _by_resource(response.results), **options
+        )
+        for name, each in results.items():
+            if following is not None and not each.error and each.entry.follows_cluster:
+                following.add(name)
+            yield name, each.error or list(each.entry.configs)
 
 
-async def delete_topic_by_id(cluster: Cluster, topic_id: bytes) -> None:
-    """Delete the topic with this id, if it still exists. A newer topic with the same name is not affected."""
-    request = DeleteTopicsRequest(topics=[DeleteTopicState(topic_id=topic_id)], timeout_ms=TIMEOUT_MS)
-
-    async def delete() -> None:
-        [result] = (await (await cluster.controller()).ask(request, oldest=6)).responses
-        if result.error_code != ErrorCode.UNKNOWN_TOPIC_ID:
-            raise_error(result)
-
-    await cluster.retry(delete)
-
-
-async def add_partitions(cluster: Cluster, name: str, count: int) -> None:
-    """Grow a topic to `count` partitions."""
-    asked = CreatePartitionsTopic(name=name, count=count, assignments=None)
-    controller = await cluster.controller()
-    response = await controller.ask(CreatePartitionsRequest(topics=[asked], timeout_ms=TIMEOUT_MS))
-    raise_error(response.results[0])
+def _by_resource(results: Iterable[Any]) -> dict[str, Any]:
+    return {each.resource_name: each for each in results}
 
 
 async def describe_configs(
-    cluster: Cluster, kind: int, name: str, keys: list[str] | None = None
+    cluster: Cluster, kind: int, name: str, keys: list[str] | None = None, **options: Unpack[Options]
 ) -> list[DescribeConfigsResourceResult]:
     """Return the configs of a topic, a broker or a group, with their sources, synonyms and documentation."""
-    request = DescribeConfigsRequest(
-        resources=[DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys)],
-        include_synonyms=True,
-        include_documentation=True,
-    )
-    # Only the broker itself knows its static configs.
-    connection = await cluster.broker(int(name)) if kind == BROKER and name else await cluster.any()
-    [result] = (await connection.ask(request, newest=4)).results
-    error = error_of(result)
-    if error is not None:
-        if error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            raise KafkaError(error.code, f"there is no topic {name!r}")
-        raise error
-    return list(result.configs)
+    described = describe_configs_of(cluster, kind, [name], keys, synonyms=True, documentation=True, **options)
+    [found] = [each async for _, each in described]
+    if not isinstance(found, KafkaError):
+        return found
+    if found.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        raise KafkaError(found.code, f"there is no topic {name!r}")
+    raise found
 
 
 async def describe_configs_with_defaults(
@@ -221,9 +165,26 @@ async def configured_groups(cluster: Cluster) -> list[str]:
 
 async def config_resources(cluster: Cluster, kind: int) -> list[str]:
     """Return the names of all config resources of one type, including resources that the user may not describe."""
-    response = await (await cluster.any()).ask(ListConfigResourcesRequest(resource_types=[kind]), oldest=1)
+    response = await cluster.send(ListConfigResourcesRequest(resource_types=[kind]), oldest=1)
     raise_error(response)
     return [each.resource_name for each in response.config_resources]
+
+
+async def alter_configs_of(
+    cluster: Cluster, kind: int, changes: Mapping[str, ConfigChanges], *, validate_only: bool = False
+) -> dict[str, KafkaError | None]:
+    """Change the configs of topics or groups with one request, and return each one's error.
+
+    A broker must be the only name.
+    """
+    results = await cluster.send_each(
+        changes,
+        lambda names: IncrementalAlterConfigsRequest(
+            resources=[altered(kind, name, changes[name]) for name in names], validate_only=validate_only
+        ),
+        lambda response, _: _by_resource(response.responses),
+    )
+    return {name: each.error for name, each in results.items()}
 
 
 async def alter_configs(
@@ -236,20 +197,14 @@ async def alter_configs(
     validate_only: bool = False,
 ) -> None:
     """Set the configs in `setting`, and reset the configs in `deleting` to their defaults."""
-    resource = altered(kind, name, [*setting.items(), *((key, None) for key in deleting)])
-    connection = await cluster.broker(int(name)) if kind == BROKER and name else await cluster.controller()
-    response = await connection.ask(
-        IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
-    )
-    raise_error(response.responses[0])
+    changes = {name: [*setting.items(), *((key, None) for key in deleting)]}
+    raise_first((await alter_configs_of(cluster, kind, changes, validate_only=validate_only)).values())
 
 
 async def alter_topics(cluster: Cluster, changes: Mapping[str, Mapping[str, str | None]]) -> None:
     """Change configs of several topics in one request, and raise the first error. The value None deletes a config."""
-    resources = [altered(TOPIC, name, values.items()) for name, values in changes.items()]
-    response = await (await cluster.controller()).ask(IncrementalAlterConfigsRequest(resources=resources))
-    for result in response.responses:
-        raise_error(result)
+    pairs = {name: values.items() for name, values in changes.items()}
+    raise_first((await alter_configs_of(cluster, TOPIC, pairs)).values())
 
 
 def altered(
@@ -363,7 +318,8 @@ async def _list_offsets(
         isolation_level=isolation,
         topics=[ListOffsetsTopic(name=name, partitions=parts) for name, parts in topics.items()],
     )
-    response: ListOffsetsResponse = await (await cluster.broker(node)).ask(request, newest=7)
+    # The callers repeat the lookups that fail, since a partition may then need another broker.
+    response: ListOffsetsResponse = await cluster.send(request, node, newest=7, final=TRANSIENT)
     return response
 
 

@@ -59,7 +59,7 @@ async def list_transactions(
     oldest = 2 if pattern is not None else 1 if older_than_ms is not None else 0
 
     async def ids_of(node: int) -> list[Listed]:
-        response = await (await cluster.broker(node)).ask(request, oldest=oldest)
+        response = await cluster.send(request, node, oldest=oldest)
         if response.error_code == ErrorCode.INVALID_REGULAR_EXPRESSION:
             raise ClientError(
                 f"broker {node} rejected the pattern {pattern!r} as invalid or too complex. Use RE2 syntax, in "
@@ -75,43 +75,32 @@ async def list_transactions(
         await cluster.metadata([])
         return sorted(each for found in await all_of(map(ids_of, cluster.brokers)) for each in found)
 
-    return await cluster.retry(ask_all)
+    return await cluster.retry(ask_all)  # the brokers may change if one of them is stopping
 
 
 async def describe_transaction(cluster: Cluster, transactional_id: str) -> Transaction:
     """Return the state of a transactional id. Raises KafkaError if the id does not exist."""
-
-    async def describe() -> Transaction:
-        node = await cluster.transaction_coordinator_id(transactional_id)
-        request = DescribeTransactionsRequest(transactional_ids=[transactional_id])
-        [told] = (await (await cluster.broker(node)).ask(request)).transaction_states
-        if told.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
-            raise KafkaError(ErrorCode(told.error_code), f"there is no transactional id {transactional_id!r}")
-        if told.error_code:
-            raise error_about(f"transactional id {transactional_id!r}", told.error_code)
-        return Transaction(
-            transactional_id,
-            told.transaction_state,
-            told.producer_id,
-            node,
-            told.producer_epoch,
-            told.transaction_timeout_ms,
-            told.transaction_start_time_ms if told.transaction_start_time_ms >= 0 else None,
-            sorted((topic.topic, partition) for topic in told.topics for partition in topic.partitions),
-        )
-
-    return await cluster.retry(describe)
+    request = DescribeTransactionsRequest(transactional_ids=[transactional_id])
+    [told] = (await cluster.send(request)).transaction_states
+    if told.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+        raise KafkaError(ErrorCode(told.error_code), f"there is no transactional id {transactional_id!r}")
+    if told.error_code:
+        raise error_about(f"transactional id {transactional_id!r}", told.error_code)
+    return Transaction(
+        transactional_id,
+        told.transaction_state,
+        told.producer_id,
+        await cluster.retry(lambda: cluster.transaction_coordinator_id(transactional_id)),
+        told.producer_epoch,
+        told.transaction_timeout_ms,
+        told.transaction_start_time_ms if told.transaction_start_time_ms >= 0 else None,
+        sorted((topic.topic, partition) for topic in told.topics for partition in topic.partitions),
+    )
 
 
 async def fence(cluster: Cluster, transaction: Transaction) -> None:
     """Fence the id's producer, as a new instance of it would. The coordinator aborts an open transaction everywhere."""
     name = transaction.transactional_id
     request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=transaction.timeout_ms)
-
-    async def initialise() -> None:
-        coordinator = await cluster.broker(await cluster.transaction_coordinator_id(name))
-        response = await coordinator.ask(request, newest=ONE_PHASE)
-        if response.error_code:
-            raise error_about(f"the producer of {name!r} cannot be fenced", response.error_code)
-
-    await cluster.retry(initialise)
+    if code := (await cluster.send(request, newest=ONE_PHASE)).error_code:
+        raise error_about(f"the producer of {name!r} cannot be fenced", code)

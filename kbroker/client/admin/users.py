@@ -43,7 +43,7 @@ async def describe_users(cluster: Cluster, name: str | None = None) -> dict[str,
     # Request all users with an empty list instead of null, because Apache Kafka fails to respond to a null list when it
     # denies the request.
     request = DescribeUserScramCredentialsRequest(users=[] if name is None else [UserName(name=name)])
-    response = await (await cluster.controller()).ask(request)
+    response = await cluster.send(request)
     raise_error(response)
     users = {}
     for result in sorted(response.results, key=lambda result: result.user):
@@ -76,4 +76,4 @@ async def delete_credential(cluster: Cluster, user: str, mechanism: str) -> None
 
 
 async def _alter(cluster: Cluster, request: AlterUserScramCredentialsRequest) -> None:
-    raise_error((await (await cluster.controller()).ask(request)).results[0])
+    raise_error((await cluster.send(request)).results[0])

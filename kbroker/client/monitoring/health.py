@@ -237,6 +237,19 @@ class Health:
         return BackupHealth(found.url or "", point, time_ms, -(-found.unsaved_ms // 1000), problem or None)
 
     @property
+    def backup_failure(self) -> str | None:
+        """Why no backup can succeed although a broker has a bucket, or None. Offline partitions are not a reason."""
+        if not (urls := self._survey.bucket_urls):
+            return None
+        needed = {self._survey.controller, *(each.leader for each in self.partitions)}
+        responding = (each.id for each in self.brokers if each.state not in ("down", "silent"))
+        if lacking := [str(id) for id in responding if id in needed and id not in urls]:
+            return f"some brokers have no bucket ({some(lacking)}). Set the same kbroker.bucket.url on all brokers"
+        return differing_urls(self._survey) or next(
+            (each.failure for each in self._survey.backups if each.failure), None
+        )
+
+    @property
     def missing_bucket(self) -> str | None:
         """A message about the brokers that have no bucket although topics are tiered, or None."""
         return missing_bucket(self._survey)

@@ -13,6 +13,7 @@ from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.admin.transactions import describe_transaction, list_transactions
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, error_about
+from kbroker.client.routing import ANY_BROKER, TRANSIENT
 from kbroker.client.tasks import all_of
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import PartitionKey
@@ -74,29 +75,31 @@ async def producers_of(
 ) -> dict[PartitionKey, list[ProducerState]]:
     """Return the producers that each partition knows, at its leader or at the replica on `broker`."""
 
-    async def ask(node: int, topics: Mapping[str, list[int]]) -> dict[PartitionKey, list[ProducerState]]:
-        asked = [TopicRequest(name=name, partition_indexes=indexes) for name, indexes in topics.items()]
-        response = await (await cluster.broker(node)).ask(DescribeProducersRequest(topics=asked))
-        found = {}
-        for topic in response.topics:
-            for part in topic.partitions:
-                subject = f"producers of {topic.name}-{part.partition_index}"
-                if broker is not None and part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-                    raise ClientError(f"{subject}: broker {broker} has no replica of the partition")
-                if part.error_code:
-                    raise error_about(subject, part.error_code)
-                found[topic.name, part.partition_index] = part.active_producers
-        return found
+    def request(some: list[PartitionKey]) -> DescribeProducersRequest:
+        topics: dict[str, list[int]] = defaultdict(list)
+        for topic, partition in some:
+            topics[topic].append(partition)
+        return DescribeProducersRequest(
+            topics=[TopicRequest(name=name, partition_indexes=indexes) for name, indexes in topics.items()]
+        )
 
-    async def ask_all() -> dict[PartitionKey, list[ProducerState]]:
-        by_broker: dict[int, dict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
-        for node, some in (await cluster.by_leader(tps) if broker is None else {broker: tps}).items():
-            for topic, partition in some:
-                by_broker[node][topic].append(partition)
-        responses = await all_of(ask(node, topics) for node, topics in by_broker.items())
-        return {tp: producers for response in responses for tp, producers in response.items()}
-
-    return await cluster.retry(ask_all)
+    no_replica = frozenset(() if broker is None else [ErrorCode.NOT_LEADER_OR_FOLLOWER])
+    results = await cluster.send_each(
+        tps,
+        request,
+        lambda response, _: {
+            (topic.name, part.partition_index): part for topic in response.topics for part in topic.partitions
+        },
+        broker,
+        final=no_replica,
+    )
+    for (topic, partition), (_, error, _) in results.items():
+        subject = f"producers of {topic}-{partition}"
+        if error is not None and error.code in no_replica:
+            raise ClientError(f"{subject}: broker {broker} has no replica of the partition")
+        if error is not None:
+            raise error_about(subject, error.code)
+    return {tp: each.entry.active_producers for tp, each in results.items()}
 
 
 async def open_transactions(
@@ -156,13 +159,9 @@ async def write_abort_marker(
         topics=[WritableTxnMarkerTopic(name=tp[0], partition_indexes=[tp[1]])],
         coordinator_epoch=max(coordinator_epoch, 0),
     )
-
-    async def write() -> None:
-        response = await (await cluster.leader(*tp)).ask(WriteTxnMarkersRequest(markers=[marker]))
-        if code := response.markers[0].topics[0].partitions[0].error_code:
-            raise error_about(f"{tp[0]}-{tp[1]} rejected the abort marker", code)
-
-    await cluster.retry(write)
+    response = await cluster.send(WriteTxnMarkersRequest(markers=[marker]))
+    if code := response.markers[0].topics[0].partitions[0].error_code:
+        raise error_about(f"{tp[0]}-{tp[1]} rejected the abort marker", code)
 
 
 async def holds(
@@ -206,6 +205,9 @@ async def _open_in(
 async def _lists_are_complete(cluster: Cluster) -> bool:
     """Return whether every transactional id has a coordinator now, and the user may describe all ids."""
     [topic] = (await cluster.metadata([STATE_TOPIC])).topics
-    response = await (await cluster.any()).ask(DescribeTransactionsRequest(transactional_ids=[ANY_ID]))
+    # Any broker checks the permission, before it says that it is not the coordinator.
+    response = await cluster.send(
+        DescribeTransactionsRequest(transactional_ids=[ANY_ID]), ANY_BROKER, final=TRANSIENT
+    )
     hidden = response.transaction_states[0].error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     return not hidden and all(part.leader_id in cluster.brokers for part in topic.partitions)

@@ -7,19 +7,18 @@ rules of `groups/added_partitions.py` from the outside, to name the other groups
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from kbroker.client.admin import topics_and_configs
-from kbroker.client.admin.group_kinds import CONSUMER, SHARE, STREAMS, Description
+from kbroker.client.admin.group_kinds import SHARE
 from kbroker.client.admin.groups import OFFSETS_TOPIC, list_groups
 from kbroker.client.cluster import Cluster
-from kbroker.client.progress.lag import Progress, lags_of
-from kbroker.config.groups import stopped_groups_max
+from kbroker.client.progress.group_offsets import GroupOffsets, readers_of
+from kbroker.config.groups import SUBSCRIBING, stopped_groups_max
 from kbroker.config.topic_state import is_mirror_group
 from kbroker.errors import KafkaError
 from kbroker.protocol.java_hash import java_hash
-from kbroker.protocol.messages.own import DescribeHistoryRequest
+from kbroker.protocol.messages.own import DescribeHistoryRequest, ResetRunningGroupRequest
 
 NAMES_MAX = 10  # the most group names in one warning
 
@@ -33,15 +32,11 @@ _OLD_BROKER = (
     "have a coordinator that runs kbroker before 0.25",
 )
 
-# Brokers do not report their version. Those before 0.25 are recognized by their documentation of this option.
-_OPTION = "default.replication.factor"
-_OLD_DOCS = ("Default replication factor for new topics.", "Replicas of a new topic's partitions.")
 
+async def skipping_warnings(cluster: Cluster, added: Mapping[str, int]) -> tuple[list[str], bool]:
+    """Return the warnings that name these groups, and whether all groups could be checked.
 
-async def skipping_warnings(cluster: Cluster, added: Mapping[str, int]) -> list[str]:
-    """Return the warnings that name these groups. `added` has the number of new partitions of each topic.
-
-    Groups that the user may not describe, or whose coordinator does not respond, are omitted.
+    `added` has the number of new partitions of each topic.
     """
     silent_before = set(cluster.silent)
     try:
@@ -50,40 +45,40 @@ async def skipping_warnings(cluster: Cluster, added: Mapping[str, int]) -> list[
             for each in await list_groups(cluster)
             if each.group_type.lower() != SHARE and not is_mirror_group(each.group_id)
         ]
-        if not listed:
-            return []
-        groups = list((await lags_of(cluster, listed)).found.values())
-        readers = [group.group_id for group, rows in groups if any(row.topic in added for row in rows)]
-        on_old = await _with_old_coordinator(cluster, readers)
+        coordinators = {each.group_id: cluster.known_coordinator(each.group_id) for each in listed}
+        readers, is_complete = await readers_of(cluster, listed, added, cluster.short_wait_seconds / 2)
+        if not (names := {each.described.group_id for groups in readers.values() for each in groups}):
+            return [], is_complete
+        unable = await _with_unable_coordinator(cluster, {name: coordinators[name] for name in names})
     finally:
         # The tools report silent brokers as gaps in their result, but the change itself does not need these brokers.
         for node in cluster.silent.keys() - silent_before:
             del cluster.silent[node]
-    is_kbroker = (await cluster.any()).offers(DescribeHistoryRequest)
     shards = await _shard_count(cluster)
     return [
-        _warning(topic, names, reason)
+        _warning(topic, at_risk, reason)
         for topic, count in added.items()
-        for reason, names in _groups_at_risk(
-            groups, topic, count, shards=shards, is_kbroker=is_kbroker, on_old=on_old
-        )
-    ]
+        for reason, at_risk in _groups_at_risk(readers[topic], topic, count, shards, unable)
+    ], is_complete
 
 
-async def _with_old_coordinator(cluster: Cluster, groups: list[str]) -> set[str]:
-    """Return the groups whose coordinator runs a version before 0.25, if the user may describe the brokers' configs."""
+async def _with_unable_coordinator(
+    cluster: Cluster, nodes: Mapping[str, int | None]
+) -> dict[str, tuple[str, str]]:
+    """Return the groups whose coordinator never commits offsets in added partitions, with the reason.
 
-    async def is_old(node: int) -> bool:
-        with suppress(KafkaError):
-            configs = await topics_and_configs.describe_configs(
-                cluster, topics_and_configs.BROKER, str(node), [_OPTION]
-            )
-            return any(each.documentation in _OLD_DOCS for each in configs)
-        return False
+    `nodes` has the coordinator of each group.
+    """
 
-    nodes = {group: node for group in groups if (node := cluster.known_coordinator(group)) is not None}
-    old = await cluster.ask_each(set(nodes.values()), is_old)
-    return {group for group, node in nodes.items() if old.get(node)}
+    async def reason_of(node: int) -> tuple[str, str] | None:
+        broker = await cluster.broker(node)
+        if not broker.offers(DescribeHistoryRequest):
+            return _OTHER_BROKER
+        # Brokers do not report their version, but version 0.25 added this API together with the offsets.
+        return None if broker.offers(ResetRunningGroupRequest) else _OLD_BROKER
+
+    reasons = await cluster.ask_each({node for node in nodes.values() if node is not None}, reason_of)
+    return {group: why for group, node in nodes.items() if node is not None and (why := reasons.get(node))}
 
 
 async def _shard_count(cluster: Cluster) -> int:
@@ -94,29 +89,23 @@ async def _shard_count(cluster: Cluster) -> int:
 
 
 def _groups_at_risk(
-    groups: list[tuple[Description, list[Progress]]],
+    readers: Sequence[GroupOffsets],
     topic: str,
     added: int,
-    *,
     shards: int,
-    is_kbroker: bool,
-    on_old: Container[str],
+    unable: Mapping[str, tuple[str, str]],
 ) -> Iterator[tuple[tuple[str, str], list[str]]]:
     """Yield each reason for which readers of `topic` get no offsets, with the names of those groups."""
     found: dict[tuple[str, str], list[str]] = defaultdict(list)
     stopped: dict[int, list[str]] = defaultdict(list)
-    for group, rows in groups:
-        offsets = [row.committed for row in rows if row.topic == topic]
-        if not offsets:
-            continue
-        if not is_kbroker:
-            found[_OTHER_BROKER].append(group.group_id)
-        elif all(each is None for each in offsets):
+    for reader in readers:
+        group = reader.described
+        if reason := unable.get(group.group_id):
+            found[reason].append(group.group_id)
+        elif all(each is None for each in reader.in_topic(topic).values()):
             found[_NO_COMMIT].append(group.group_id)
-        elif group.protocol_type not in (CONSUMER, STREAMS):
+        elif group.protocol_type not in SUBSCRIBING:
             found[_NO_MEMBERS].append(group.group_id)
-        elif group.group_id in on_old:
-            found[_OLD_BROKER].append(group.group_id)
         elif not group.members:
             stopped[java_hash(group.group_id) % shards].append(group.group_id)
     # The coordinator prefers the groups that committed last, but clients cannot see commit times.

@@ -11,7 +11,8 @@ Invariants
 ----------
 - Nothing is changed here.
 - A lookup in this module that fails, is denied or times out raises no error, because the change may be the fix for an
-  unhealthy cluster. A warning that depends on the lookup is omitted, but a loss that cannot be ruled out is reported.
+  unhealthy cluster. A warning that depends on the lookup is omitted, but losses and skipped records that cannot be ruled
+  out are reported.
 """
 
 from __future__ import annotations
@@ -41,6 +42,10 @@ T = TypeVar("T")
 # The time limit of each lookup for a group. Without it, an unavailable coordinator would delay a change by 30 seconds.
 GROUP_LOOKUP_SECONDS = 1.0
 CLEANUP_POLICY = "cleanup.policy"
+_GROUPS_UNCHECKED = (
+    "Some groups could not be checked, and may skip the first records in the new partitions. Use "
+    "auto.offset.reset=earliest, or make sure that the consumers read the new partitions before producers write to them."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +129,8 @@ async def consequences_of(
         from kbroker.client.preview.added_partitions import skipping_warnings
 
         lookup = skipping_warnings(cluster, added)
-        found.warnings.extend(await try_lookup(cluster, lookup, cluster.short_wait_seconds) or ())
+        skipping, is_complete = await try_lookup(cluster, lookup, cluster.short_wait_seconds) or ([], False)
+        found.warnings.extend(skipping if is_complete else [*skipping, _GROUPS_UNCHECKED])
 
     seconds = None if waits_for_groups else GROUP_LOOKUP_SECONDS
     groups = [

@@ -23,7 +23,7 @@ from kbroker.client.admin.topics_and_configs import is_denied
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import Denied
 from kbroker.client.preview.consequences import try_lookup
-from kbroker.client.progress.lag import Progress, lags_of
+from kbroker.client.progress.group_offsets import GroupOffsets, Readers, readers_of
 from kbroker.client.progress.resets import obstacle_of_members
 from kbroker.client.tasks import each_result
 from kbroker.config.topic_state import state_of
@@ -48,11 +48,6 @@ class GroupDeletion(NamedTuple):
     warnings: list[str]
 
 
-class _Readers(NamedTuple):
-    progress: dict[str, list[Progress]]  # by group
-    is_complete: bool
-
-
 async def check_topic_deletion(cluster: Cluster, names: Sequence[str]) -> dict[str, KafkaError]:
     """Return the obstacle of each existing topic in `names` that is known not to be deletable."""
     is_enabled = await try_lookup(cluster, _is_deletion_enabled(cluster), LOOKUP_SECONDS)
@@ -72,7 +67,7 @@ async def check_topic_deletion(cluster: Cluster, names: Sequence[str]) -> dict[s
 async def topic_deletion_warnings(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> list[str]:
     """Return the records and offsets that are lost with these topics, and what else depends on the topics."""
     counts = await try_lookup(cluster, _record_counts(cluster, topics), LOOKUP_SECONDS) or {}
-    readers, warnings = await _readers(cluster), []
+    readers, warnings = await _readers(cluster, [topic.name or "" for topic in topics]), []
 
     async def configs_of(topic: MetadataResponseTopic) -> dict[str, str | None]:
         lookup = topics_and_configs.describe_configs(
@@ -87,11 +82,11 @@ async def topic_deletion_warnings(cluster: Cluster, topics: Sequence[MetadataRes
         elif counts[name]:
             warnings.append(f"topic {name}: about {counted(counts[name], 'record')} will be deleted with it")
         if losing := [
-            group
-            for group, rows in readers.progress.items()
-            if any(row.topic == name and row.committed is not None for row in rows)
+            each.described.group_id
+            for each in readers.by_topic.get(name, ())
+            if any(offset is not None for offset in each.in_topic(name).values())
         ]:
-            warnings.append(f"the committed offsets of {_named('group', losing)} in {name} will be deleted")
+            warnings.append(f"the committed offsets of {named('group', losing)} in {name} will be deleted")
         if topic.is_internal:
             warnings.append(f"the brokers store group offsets or transaction state in {name}")
         if takes_dead_letters(configs):
@@ -148,16 +143,17 @@ def explained_refusal(name: str, error: KafkaError) -> KafkaError:
 
 async def record_deletion_warnings(cluster: Cluster, name: str, cuts: Mapping[int, range]) -> list[str]:
     """Return the groups that have not read all of the records in `cuts`, which has the offsets by partition."""
-    if not any(cuts.values()):
+    if not (stops := {index: cut.stop for index, cut in cuts.items() if cut}):
         return []
 
-    def is_unread(row: Progress) -> bool:
-        cut = cuts.get(row.tp[1]) if row.topic == name else None
-        return bool(cut and (row.committed or 0) < cut.stop)
+    def is_behind(group: GroupOffsets) -> bool:
+        offsets = {index: offset or 0 for index, offset in group.in_topic(name).items() if index in stops}
+        has_gaps = len(offsets) < len(stops) and name in group.whole_topics
+        return has_gaps or any(offset < stops[index] for index, offset in offsets.items())
 
-    readers = await _readers(cluster)
-    behind = [group for group, rows in readers.progress.items() if any(map(is_unread, rows))]
-    warnings = [f"some of these records have not been read by {_named('group', behind)}"] if behind else []
+    readers = await _readers(cluster, [name])
+    behind = [each.described.group_id for each in readers.by_topic.get(name, ()) if is_behind(each)]
+    warnings = [f"some of these records have not been read by {named('group', behind)}"] if behind else []
     return warnings + [_GROUPS_UNKNOWN] * (not readers.is_complete)
 
 
@@ -171,7 +167,7 @@ async def plan_group_deletion(cluster: Cluster, group: str) -> GroupDeletion:
 
 def _offset_warnings(group: str, offsets: Collection[PartitionKey]) -> Iterator[str]:
     if offsets:
-        topics = _named("topic", {topic for topic, _ in offsets})
+        topics = named("topic", {topic for topic, _ in offsets})
         yield (
             f"group {group} will lose its offsets in {counted(len(offsets), 'partition')} of {topics}, so a consumer "
             "that rejoins may skip records or read them again"
@@ -202,19 +198,14 @@ async def _record_counts(cluster: Cluster, topics: Sequence[MetadataResponseTopi
     }
 
 
-async def _readers(cluster: Cluster) -> _Readers:
-    async def ask() -> _Readers:
-        listed = await list_groups(cluster)
-        found = (await lags_of(cluster, listed, seconds=LOOKUP_SECONDS / 2)).found
-        if len(found) < len(listed):  # requests that were abandoned would delay the deletion
-            await cluster.refresh()
-        is_complete = len(found) == len(listed) and not cluster.silent
-        return _Readers({group: rows for group, (_, rows) in found.items()}, is_complete)
+async def _readers(cluster: Cluster, topics: Collection[str]) -> Readers:
+    async def ask() -> Readers:
+        return await readers_of(cluster, await list_groups(cluster), topics, LOOKUP_SECONDS / 2)
 
-    return await try_lookup(cluster, ask(), LOOKUP_SECONDS) or _Readers({}, is_complete=False)
+    return await try_lookup(cluster, ask(), LOOKUP_SECONDS) or Readers({}, is_complete=False)
 
 
-def _named(noun: str, names: Collection[str]) -> str:
+def named(noun: str, names: Collection[str]) -> str:
     """Return words such as "group billing" or "groups audit, billing"."""
     more = f" and {len(names) - NAMED_MAX:,} more" if len(names) > NAMED_MAX else ""
     return f"{noun}{'s' * (len(names) > 1)} {', '.join(sorted(names)[:NAMED_MAX])}{more}"

@@ -34,7 +34,7 @@ from kbroker.client.admin.config_sources import OF_ALL_BROKERS, OF_THE_BROKER, O
 from kbroker.client.admin.log_dirs import disk_use
 from kbroker.client.admin.tiers import tiers_of
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, Unreachable, raise_error
+from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.tasks import each_result, in_portions
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.options import BadValue
@@ -44,8 +44,6 @@ from kbroker.config.units import amount_text
 from kbroker.errors import KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol.messages.configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
     DescribeConfigsResourceResult,
 )
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
@@ -54,7 +52,6 @@ from kbroker.text.sizes import counted
 # The number of topics whose losses are listed individually. A change of the brokers' default may affect thousands of
 # topics, so the remaining losses are summed.
 TOPICS_NAMED_MAX = 10
-TOPICS_PER_REQUEST = 200
 
 _TOPIC_KEYS = (
     "cleanup.policy",
@@ -260,19 +257,13 @@ async def _describe(
     cluster: Cluster, topics: Sequence[str]
 ) -> dict[str, list[DescribeConfigsResourceResult]]:
     found = {}
-    for at in range(0, len(topics), TOPICS_PER_REQUEST):
-        resources = [
-            DescribeConfigsResource(
-                resource_type=topics_and_configs.TOPIC,
-                resource_name=name,
-                configuration_keys=[*_TOPIC_KEYS, REMOTE_STORAGE_ENABLE],
-            )
-            for name in topics[at : at + TOPICS_PER_REQUEST]
-        ]
-        request = DescribeConfigsRequest(resources=resources, include_synonyms=True)
-        for result in (await (await cluster.any()).ask(request, oldest=1, newest=4)).results:
-            raise_error(result)
-            found[result.resource_name] = list(result.configs)
+    keys = [*_TOPIC_KEYS, REMOTE_STORAGE_ENABLE]
+    async for name, configs in topics_and_configs.describe_configs_of(
+        cluster, topics_and_configs.TOPIC, topics, keys, synonyms=True
+    ):
+        if isinstance(configs, KafkaError):
+            raise configs
+        found[name] = configs
     return found
 
 

@@ -32,17 +32,21 @@ class TopicWriter(NamedTuple):
 
     async def send(self, cluster: Cluster, partition: int, /, **fields: Any) -> RestoreRecordsResponse:
         """Send RestoreRecords to a partition's leader, and retry after errors such as a leader change."""
-        return await cluster.retry(lambda: self.send_once(cluster, partition, **fields))
+        response: RestoreRecordsResponse = await cluster.send(self._request(partition, fields), patient=True)
+        raise_error(response)
+        return response
 
     async def send_once(self, cluster: Cluster, partition: int, /, **fields: Any) -> RestoreRecordsResponse:
         """Send RestoreRecords to the partition's last known leader."""
-        request = RestoreRecordsRequest(
-            topic=self.name, topic_id=self.id.bytes, partition=partition, source=self.mark, **fields
-        )
-        leader = await cluster.broker(await cluster.leader_id(self.name, partition), patient=True)
-        response: RestoreRecordsResponse = await leader.ask(request)
+        request = self._request(partition, fields)
+        response: RestoreRecordsResponse = await (await cluster.route(request, patient=True)).ask(request)
         raise_error(response)
         return response
+
+    def _request(self, partition: int, fields: dict[str, Any]) -> RestoreRecordsRequest:
+        return RestoreRecordsRequest(
+            topic=self.name, topic_id=self.id.bytes, partition=partition, source=self.mark, **fields
+        )
 
     @asynccontextmanager
     async def held(self, cluster: Cluster, mark: str) -> AsyncIterator[list[int]]:
@@ -50,11 +54,7 @@ class TopicWriter(NamedTuple):
 
         If the block fails, the topic is reopened.
         """
-        await cluster.retry(
-            lambda: topics_and_configs.alter_configs(
-                cluster, topics_and_configs.TOPIC, self.name, setting={RESTORE_SOURCE: mark}, deleting=()
-            )
-        )
+        await topics_and_configs.alter_topics(cluster, {self.name: {RESTORE_SOURCE: mark}})
         held = self._replace(mark=mark)
         try:
             responses = await all_of(held.send(cluster, at) for at in range(self.partitions))
@@ -70,11 +70,7 @@ class TopicWriter(NamedTuple):
         """
         if await id_of(cluster, self.name) != self.id:
             raise ClientError(f"{self.name} was deleted in the meantime. Run the command again")
-        await cluster.retry(
-            lambda: topics_and_configs.alter_configs(
-                cluster, topics_and_configs.TOPIC, self.name, setting={}, deleting=[RESTORE_SOURCE]
-            )
-        )
+        await topics_and_configs.alter_topics(cluster, {self.name: {RESTORE_SOURCE: None}})
 
 
 async def id_of(cluster: Cluster, name: str) -> UUID | None:

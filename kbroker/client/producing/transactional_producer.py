@@ -120,7 +120,7 @@ class TransactionalProducer:
             timeout_ms=TIMEOUT_MS,
             topic_data=[TopicProduceData(name=topic, partition_data=[data])],
         )
-        response = await (await self._cluster.leader(*tp)).ask(request, newest=PRODUCE_VERSION)
+        response = await (await self._cluster.route(request)).ask(request, newest=PRODUCE_VERSION)
         part = response.responses[0].partition_responses[0]
         if part.error_code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
             return
@@ -152,8 +152,7 @@ class TransactionalProducer:
         await self._retry(add)
 
     async def _ask_coordinator(self, request: Message, newest: int) -> Any:
-        coordinator = await self._cluster.broker(await self._cluster.transaction_coordinator_id(self._name))
-        response = await coordinator.ask(request, newest=newest)
+        response = await (await self._cluster.route(request)).ask(request, newest=newest)
         if response.error_code:
             raise error_about(f"transactional id {self._name!r}", response.error_code)
         return response

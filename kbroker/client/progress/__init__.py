@@ -1,6 +1,7 @@
 """The progress of groups: their lag and status, and resets of their offsets.
 
-- `group_status` decides whether a group is behind or stuck, and in which partitions. It uses the next three modules.
+- `group_status` decides whether a group is behind or stuck, and in which partitions. It uses the next four modules.
+- `group_offsets` fetches the members and offsets of many groups, and finds the readers of a topic.
 - `lag` computes the lag in offsets.
 - `unread` finds the oldest unread record, whose age is the time lag.
 - `group_watch` tracks how a group's offsets move between observations.

@@ -87,12 +87,8 @@ async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
     """
 
     async def ask(node: int) -> DescribeDeadLettersResponse:
-        connection = await cluster.broker(node)
-        if not connection.offers(DescribeDeadLettersRequest):
-            return DescribeDeadLettersResponse()
-        response: DescribeDeadLettersResponse = await connection.ask(
-            DescribeDeadLettersRequest(group_id=group)
-        )
+        request = DescribeDeadLettersRequest(group_id=group)
+        response = await cluster.send_if_offered(request, node) or DescribeDeadLettersResponse()
         raise_error(response)
         return response
 

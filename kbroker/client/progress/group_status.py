@@ -20,14 +20,15 @@ fails may be before or after it, depending on when the client commits, and the b
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.cluster import Cluster
+from kbroker.client.progress.group_offsets import assigned_partitions, has_member
 from kbroker.client.progress.group_watch import GroupWatch, History
-from kbroker.client.progress.lag import Progress, assigned_partitions, has_member, known_lag
+from kbroker.client.progress.lag import Alike, Progress, count_unknown, known_lag, own_partitions
 from kbroker.client.progress.unread import Budget, Lookup, Unread, Wanted, look_up
 from kbroker.model import PartitionKey
 
@@ -161,13 +162,13 @@ class GroupStatus(NamedTuple):
         return self.status in (None, Status.INACTIVE) and any(each.is_unchecked for each in self.partitions)
 
     @property
-    def doubts(self) -> dict[Doubt, list[PartitionKey]]:
-        """The partitions that could not be checked, by reason, in the order of `Doubt`."""
-        found: dict[Doubt, list[PartitionKey]] = {doubt: [] for doubt in Doubt}
+    def doubts(self) -> dict[Doubt, list[Progress]]:
+        """The rows that could not be checked, by reason, in the order of `Doubt`."""
+        found: dict[Doubt, list[Progress]] = {doubt: [] for doubt in Doubt}
         for each in self.partitions:
             if each.is_unchecked:
-                found[_doubt_of(each, self.unreadable)].append(each.tp)
-        return {doubt: tps for doubt, tps in found.items() if tps}
+                found[_doubt_of(each, self.unreadable)].append(each.progress)
+        return {doubt: rows for doubt, rows in found.items() if rows}
 
     @property
     def leftover_topics(self) -> list[str]:
@@ -254,17 +255,41 @@ async def group_statuses_of(
         if row.lag and row.committed is not None and row.end is not None
     ]
     uncommitted = {row.tp: row.end for _, rows in groups for row in rows if row.committed is None and row.end}
+    folded = {row.alike for _, rows in groups for row in rows if row.alike and row.end}
+    uncommitted |= {(each.topic, index): end for each in folded for index, end in each.ends.items() if end}
     budget = budget or Budget(LOOKUP_SECONDS, READS_PER_BROKER)
     recent_ms = range(now_ms - 1000 * BEHIND_SECONDS, now_ms + 1000 * BEHIND_SECONDS)
     lookup = await look_up(
         cluster, wanted, budget, recent_ms, uncommitted=uncommitted, keep_records=keep_records
     )
+    if lookup.empty:
+        parts = {each: _split(each, lookup.empty) for each in folded}
+        groups = [(described, _refolded(rows, parts)) for described, rows in groups]
     return {
         described.group_id: judge(
             described, rows, lookup, (watches or {}).get(described.group_id), now, now_ms
         )
         for described, rows in groups
     }
+
+
+def _split(alike: Alike, empty: Container[PartitionKey]) -> list[Alike]:
+    """Separate the partitions that have records from those whose records have all been deleted."""
+    parts: tuple[dict[int, int | None], ...] = {}, {}
+    for index, end in alike.ends.items():
+        parts[(alike.topic, index) in empty][index] = end
+    return [Alike(alike.topic, ends) for ends in parts]
+
+
+def _refolded(rows: Sequence[Progress], parts: Mapping[Alike, Sequence[Alike]]) -> list[Progress]:
+    """Return the rows, with each folded row replaced by one row for each of its `parts`."""
+    own, found = own_partitions(rows), []
+    for row in rows:
+        if row.alike and row.alike in parts:
+            found += [new for part in parts[row.alike] for new in part.fold(own[row.topic])]
+        else:
+            found.append(row)
+    return found
 
 
 def judge(
@@ -325,7 +350,8 @@ def _in_total(
     return GroupStatus(
         described,
         partitions,
-        *known_lag(each.lag for each in partitions),
+        known_lag(each.lag for each in partitions),
+        count_unknown(each.progress for each in partitions),
         age_ms if is_old or not ageless else None,
         status is Status.OK and not is_old and all(each.is_recent for each in ageless),
         status,

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, Description
-from kbroker.client.progress.lag import Progress, assigned_partitions, has_member, known_lag
+from kbroker.client.progress.group_offsets import assigned_partitions, has_member
+from kbroker.client.progress.lag import Progress, known_lag
 from kbroker.client.progress.unread import Unread
 from kbroker.model import PartitionKey
 
@@ -122,7 +123,7 @@ class LagRate:
 
     def add(self, now: float, rows: Sequence[Progress]) -> float | None:
         """Record an observation of all the group's partitions, and return the rate, or None if it is too early to tell."""
-        lag, _ = known_lag(row.lag for row in rows)
+        lag = known_lag(row.lag for row in rows)
         offsets = {row.tp: row.committed for row in rows if row.lag is not None}
         if offsets.keys() != self._offsets.keys():  # the total lag is comparable only for the same partitions
             self._samples.clear()

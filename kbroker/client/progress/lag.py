@@ -6,39 +6,42 @@ This order ensures that an end offset is never older than a committed offset.
 The lag covers every partition of the topics that a group reads, including those that it has neither been assigned nor
 committed in. Otherwise a group that has not noticed a new partition would seem to have caught up.
 
-For a list of groups, each coordinator is asked about many groups per request, and each leader is asked once. A group
-that is missing from a batched result is requested individually, which retries it or reports its error.
+A list of groups must not cost the product of its groups and their topics' partitions. `lags_of` therefore *folds* the
+partitions in which a group has neither an offset nor a member: one row stands for all of them that are `Alike`.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
-from collections.abc import Container, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
-from kbroker.client.admin.group_kinds import (
-    CLASSIC,
-    CONSUMER,
-    KINDS,
-    SHARE,
-    STREAMS,
-    Description,
-    describe_all_as,
-)
-from kbroker.client.admin.groups import committed, committed_of_all, describe_listed
-from kbroker.client.admin.share_offsets import start_offsets
+from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, GivenUp
-from kbroker.client.tasks import all_of
+from kbroker.client.errors import ClientError
+from kbroker.client.progress.group_offsets import GroupOffsets, offsets_of, offsets_of_all
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol.messages.groups import ListedGroup
 
-# The maximum number of groups in one request. A larger request would delay the broker's other clients.
-GROUPS_AT_ONCE = 100
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Alike:
+    """Partitions of one topic whose end offsets are all unknown, all 0, or all positive. All groups share the object."""
+
+    topic: str
+    ends: Mapping[int, int | None]  # by partition, in ascending order
+
+    def fold(self, own: Collection[int]) -> list[Progress]:
+        """Return one row for the partitions that are not in `own`, if there are any. Takes time only for `own`."""
+        if not (count := len(self.ends) - sum(index in self.ends for index in own)):
+            return []
+        first = next(index for index in self.ends if index not in own)
+        return [
+            Progress(self.topic, first, None, self.ends[first], None, None, None, None, False, self, count)
+        ]
 
 
 class Progress(NamedTuple):
@@ -56,6 +59,8 @@ class Progress(NamedTuple):
     client: str | None
     host: str | None
     is_hidden: bool = False  # whether the user may not describe the topic, and so cannot see its offsets
+    alike: Alike | None = None  # set in a folded row, which shows the first partition that it stands for
+    partition_count: int = 1
 
     @property
     def tp(self) -> PartitionKey:
@@ -75,72 +80,63 @@ class Lags(NamedTuple):
     errors: dict[str, KafkaError | ClientError]
 
 
-class _Told(NamedTuple):
-    """The results of batched describe and OffsetFetch requests, by group id."""
-
-    described: dict[str, Description]
-    committed: dict[str, dict[PartitionKey, int]]
-
-
-class _Offsets(NamedTuple):
-    """A group's description and offsets, before the end offsets are looked up."""
-
-    described: Description
-    committed: Mapping[PartitionKey, int | None]  # includes assigned partitions without a commit, as None
-    counted: Mapping[PartitionKey, int | None] | None = (
-        None  # a share group's lags, which the brokers compute
-    )
-
-
 def total_lag(rows: list[Progress]) -> int | None:
     """Return the group's total lag, or None if there are no rows or any partition's lag is unknown."""
     lags = [row.lag for row in rows]
     return None if not lags or None in lags else sum(lag for lag in lags if lag is not None)
 
 
-def known_lag(lags: Iterable[int | None]) -> tuple[int | None, int]:
-    """Return the sum of the known lags (None if no lag is known), and the number of unknown lags."""
-    lags = list(lags)
+def known_lag(lags: Iterable[int | None]) -> int | None:
+    """Return the sum of the known lags, or None if no lag is known."""
     known = [lag for lag in lags if lag is not None]
-    return sum(known) if known else None, len(lags) - len(known)
+    return sum(known) if known else None
 
 
-def assigned_partitions(described: Description) -> set[PartitionKey] | None:
-    """Return the partitions that the group's members have or are about to get, or None if they are unknown.
-
-    They are unknown while an assignment is being computed, and in a classic group whose assignments cannot be decoded.
-    """
-    if not described.members:
-        return set()
-    tps = {tp for member in described.members for tp in (*member.assigned, *(member.target or ()))}
-    is_settled = described.group_state in ("Stable", "Reconciling")
-    return tps if is_settled and (tps or described.kind != CLASSIC) else None
+def count_unknown(rows: Iterable[Progress]) -> int:
+    """Return the number of partitions whose lag is unknown."""
+    return sum(row.partition_count for row in rows if row.lag is None)
 
 
-def has_member(tp: PartitionKey, assigned: set[PartitionKey] | None) -> bool:
-    """Return whether a member may be reading a partition. `assigned` is the result of `assigned_partitions`."""
-    return assigned is None or tp in assigned
+def own_partitions(rows: Iterable[Progress]) -> dict[str | None, set[int]]:
+    """Return the partitions that have a row of their own, by topic."""
+    found: dict[str | None, set[int]] = defaultdict(set)
+    for row in rows:
+        if row.alike is None:
+            found[row.topic].add(row.tp[1])
+    return found
 
 
 async def progress_of(cluster: Cluster, described: Description) -> list[Progress]:
     """Return a row for each partition of the topics that the group reads, and for its other committed offsets."""
     name = described.group_id
-    return (await _with_ends(cluster, {name: await _offsets_of(cluster, described)}))[name][1]
+    _, rows = (await _with_ends(cluster, {name: await offsets_of(cluster, described)}))[name]
+    own = own_partitions(rows)
+    unfolded = [
+        Progress(row.topic, index, None, end, None, None, None, None)
+        for row in rows
+        if row.alike
+        for index, end in row.alike.ends.items()
+        if index not in own[row.topic]
+    ]
+    return sorted([row for row in rows if not row.alike] + unfolded, key=lambda row: row.tp)
+
+
+async def own_progress_of(cluster: Cluster, described: Description) -> list[Progress]:
+    """Return a row only for each partition that the group has committed in or is assigned. Uses the cached leaders."""
+    offsets = await offsets_of(cluster, described)
+    uncached = {tp[0] for tp in offsets.committed if cluster.known_leader(tp) is None}
+    _, hidden = await _look_up_topics(cluster, uncached)
+    ends = await known_offsets(cluster, (tp for tp in offsets.committed if tp[0] not in hidden), LATEST)
+    return _rows(offsets, ends, {}, hidden)
 
 
 async def lags_of(cluster: Cluster, groups: Sequence[ListedGroup], *, seconds: float | None = None) -> Lags:
-    """Return the members and lags of groups. The groups are queried in order, for at most `seconds`.
+    """Return the members and lags of groups, with folded rows. The groups are queried in order, for at most `seconds`.
 
     A group that was deleted, or was not reached in time, is omitted. A group whose request failed is in `Lags.errors`.
     """
-    by_coordinator: dict[int | None, list[ListedGroup]] = defaultdict(list)
-    for group in groups:
-        by_coordinator[cluster.known_coordinator(group.group_id)].append(group)
-    results: dict[str, _Offsets | KafkaError | ClientError | None] = {}
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            await all_of(_ask_coordinator(cluster, some, results) for some in by_coordinator.values())
-    told = {group: each for group, each in results.items() if isinstance(each, _Offsets)}
+    results = await offsets_of_all(cluster, groups, seconds)
+    told = {group: each for group, each in results.items() if isinstance(each, GroupOffsets)}
     errors = {group: each for group, each in results.items() if isinstance(each, KafkaError | ClientError)}
     try:
         return Lags(await _with_ends(cluster, told), errors)
@@ -149,122 +145,57 @@ async def lags_of(cluster: Cluster, groups: Sequence[ListedGroup], *, seconds: f
 
 
 async def _with_ends(
-    cluster: Cluster, groups: Mapping[str, _Offsets]
+    cluster: Cluster, groups: Mapping[str, GroupOffsets]
 ) -> dict[str, tuple[Description, list[Progress]]]:
     """Look up the partitions and end offsets of the groups' topics, and return each group's description and rows."""
-    topics = {topic for each in groups.values() for topic, _ in each.committed}
+    tps = {tp for each in groups.values() for tp in each.committed}
+    counts, hidden = await _look_up_topics(cluster, {topic for topic, _ in tps})
+    whole = {topic for each in groups.values() for topic in each.whole_topics}
+    counts = {topic: count for topic, count in counts.items() if topic in whole}
+    tps.update((topic, index) for topic, count in counts.items() for index in range(count))
+    ends = await known_offsets(cluster, (tp for tp in tps if tp[0] not in hidden), LATEST)
+    alike = {topic: _alike(topic, count, ends) for topic, count in counts.items()}
+    return {group: (each.described, _rows(each, ends, alike, hidden)) for group, each in groups.items()}
+
+
+async def _look_up_topics(cluster: Cluster, topics: set[str]) -> tuple[dict[str, int], set[str]]:
+    """Return the number of partitions of each topic, and the topics that the user may not describe.
+
+    A classic group's assignments also name such topics.
+    """
     listed = (await cluster.metadata(sorted(topics))).topics if topics else []
-    counts = {topic.name or "": len(topic.partitions) for topic in listed}
-    # A classic group's assignments also name topics that the user may not describe.
-    hidden = {
-        topic.name or "" for topic in listed if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-    }
-    tps = {
-        group: {
-            (topic, index) for topic in _topics_read(each) for index in range(counts.get(topic, 0))
-        }.union(each.committed)
-        for group, each in groups.items()
-    }
-    visible = {tp for own in tps.values() for tp in own if tp[0] not in hidden}
-    ends = await known_offsets(cluster, visible, LATEST)
-    return {group: (each.described, _rows(each, tps[group], ends, hidden)) for group, each in groups.items()}
+    hidden = {each.name or "" for each in listed if each.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+    return {each.name or "": len(each.partitions) for each in listed}, hidden
 
 
-def _topics_read(offsets: _Offsets) -> set[str]:
-    """Return the topics of which a group reads every partition.
-
-    A stopped or rebalancing group is assumed to read the topics in which it has offsets. A group that has never had
-    members reads none, because its consumers choose their own partitions.
-    """
-    if offsets.described.protocol_type not in (CONSUMER, SHARE, STREAMS):
-        return set()
-    assigned = assigned_partitions(offsets.described) or ()
-    return {topic for topic, _ in assigned or offsets.committed}
-
-
-async def _ask_coordinator(
-    cluster: Cluster,
-    groups: Sequence[ListedGroup],
-    results: dict[str, _Offsets | KafkaError | ClientError | None],
-) -> None:
-    """Add each group's result to `results` as it arrives. Give up if no result arrives for `short_wait_seconds`."""
-    loop, patience = asyncio.get_running_loop(), cluster.short_wait_seconds
-
-    async def settle(group: ListedGroup, told: _Told) -> None:
-        name = group.group_id
-        try:
-            described = told.described.get(name) or await describe_listed(cluster, group)
-            results[name] = described and await _offsets_of(cluster, described, told.committed.get(name))
-        except (KafkaError, ClientError) as error:
-            results[name] = error
-        if not silence.expired():
-            silence.reschedule(loop.time() + patience)
-
-    try:
-        async with asyncio.timeout(patience) as silence, asyncio.TaskGroup() as tasks:
-            for start in range(0, len(groups), GROUPS_AT_ONCE):
-                some = groups[start : start + GROUPS_AT_ONCE]
-                told = await _ask_together(cluster, some)
-                for group in some:
-                    tasks.create_task(settle(group, told))
-    except TimeoutError:
-        for group in groups:
-            results.setdefault(
-                group.group_id, GivenUp(f"no response from the coordinator within {patience:g} s")
-            )
-
-
-async def _ask_together(cluster: Cluster, groups: Sequence[ListedGroup]) -> _Told:
-    """Describe one coordinator's groups and fetch their offsets with batched requests.
-
-    Errors leave the result incomplete.
-    """
-    by_kind: dict[str, list[str]] = defaultdict(list)
-    for group in groups:
-        by_kind[group.group_type.lower() or CLASSIC].append(group.group_id)
-    told = _Told({}, {})
-    with suppress(KafkaError, ClientError):
-        coordinator = await cluster.coordinator(groups[0].group_id)
-        for kind in by_kind.keys() & KINDS:
-            told.described.update(await describe_all_as(kind, coordinator, by_kind[kind]))
-        committing = [group for group, each in told.described.items() if each.kind != SHARE]
-        told.committed.update(await committed_of_all(coordinator, committing))
-    return told
-
-
-async def _offsets_of(
-    cluster: Cluster, described: Description, known: Mapping[PartitionKey, int] | None = None
-) -> _Offsets:
-    """Fetch a group's committed offsets, unless they are already `known`. For a share group, fetch its start offsets."""
-    offsets: dict[PartitionKey, int | None] = {
-        tp: None for member in described.members for tp in member.assigned
-    }
-    if described.kind == SHARE:
-        starts = (await start_offsets(cluster, described.group_id)).items()
-        offsets |= {tp: start.offset for tp, start in starts}
-        return _Offsets(described, offsets, {tp: start.lag for tp, start in starts})
-    if known is None:
-        known = {tp: each.offset for tp, each in (await committed(cluster, described.group_id)).items()}
-    return _Offsets(described, {**offsets, **known})
+def _alike(topic: str, count: int, ends: Mapping[PartitionKey, int]) -> list[Alike]:
+    found: dict[bool | None, dict[int, int | None]] = defaultdict(dict)
+    for index in range(count):
+        end = ends.get((topic, index))
+        found[None if end is None else end > 0][index] = end
+    return [Alike(topic, each) for each in found.values()]
 
 
 def _rows(
-    offsets: _Offsets,
-    tps: Iterable[PartitionKey],
+    offsets: GroupOffsets,
     ends: Mapping[PartitionKey, int],
+    alike: Mapping[str, Sequence[Alike]],
     hidden: Container[str],
 ) -> list[Progress]:
     owners, rows = _owners(offsets.described), []
-    for tp in sorted(tps):
-        offset, end = offsets.committed.get(tp), ends.get(tp)
-        if end == 0 and not offsets.described.members and tp not in offsets.committed:
-            continue  # a partition that never held a record must not make a stopped group's total lag unknown
+    for tp, offset in sorted(offsets.committed.items()):
+        end = ends.get(tp)
         if offsets.counted is not None:
             lag = offsets.counted.get(tp)
         else:
             lag = max(end - offset, 0) if end is not None and offset is not None else None
         member, client, host = owners.get(tp, (None, None, None))
         rows.append(Progress(*tp, offset, end, lag, member, client, host, tp[0] in hidden))
+    own = own_partitions(rows)
+    for topic in sorted(offsets.whole_topics):
+        for each in alike.get(topic, ()):
+            # A partition that never held a record must not make a stopped group's total lag unknown.
+            rows += [row for row in each.fold(own[topic]) if row.end != 0 or offsets.described.members]
     return rows
 
 

@@ -123,12 +123,10 @@ async def outcome_of(cluster: Cluster, started: Started) -> Outcome:
 async def ask_coordinator(
     cluster: Cluster, request: ResetRunningGroupRequest
 ) -> ResetRunningGroupResponse | None:
-    """Send the request once. Return None if the coordinator is Apache Kafka or an older version of kbroker."""
-    coordinator = await cluster.coordinator(request.group_id)
-    if not coordinator.offers(ResetRunningGroupRequest):
-        return None
-    response: ResetRunningGroupResponse = await coordinator.ask(request)
-    raise_error(response)
+    """Return the coordinator's response, or None if the coordinator is Apache Kafka or an older version of kbroker."""
+    response: ResetRunningGroupResponse | None = await cluster.send_if_offered(request)
+    if response is not None:
+        raise_error(response)
     return response
 
 
@@ -136,7 +134,7 @@ async def _poll(cluster: Cluster, started: Started) -> Outcome:
     request = ResetRunningGroupRequest(
         group_id=started.group, action=ResetAction.STATUS, reset_id=bytes.fromhex(started.id)
     )
-    response = await cluster.retry(lambda: ask_coordinator(cluster, request))
+    response = await ask_coordinator(cluster, request)
     if response is None or response.state == ResetState.UNKNOWN:
         return await _after_loss(cluster, started)
     if response.state == ResetState.WRITTEN:

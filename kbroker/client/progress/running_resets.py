@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from kbroker.client.admin.partial_changes import listed_partitions
 from kbroker.client.admin.positions import END, Position, offsets_of
 from kbroker.client.cluster import Cluster
-from kbroker.client.errors import ClientError, Disconnected
+from kbroker.client.errors import ApiMissing, ClientError
 from kbroker.client.progress.reset_outcomes import Move, Started, ask_coordinator
 from kbroker.client.progress.resets import Reset, effect_of_move
 from kbroker.errors import KafkaError
@@ -27,6 +27,7 @@ from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import (
     RESET_PARTITIONS_MAX,
     RESET_RESPONSE_SECONDS,
+    DescribeHistoryRequest,
     ResetAction,
     ResetOffset,
     ResetRunningGroupRequest,
@@ -67,7 +68,7 @@ async def plan_running_reset(
         return plan._replace(obstacle=_too_large(group))
     response = await _validate(cluster, group, plan.old, plan.new)
     if response is None:
-        return plan._replace(obstacle=f"{plan.obstacle}, because this broker cannot reset a running group")
+        return plan._replace(obstacle=await _cannot_withhold(cluster, group))
     if obstacle := _obstacle_in(response, group):
         return plan._replace(obstacle=obstacle)
     if is_shift:
@@ -99,7 +100,7 @@ async def start_running_reset(
     """
     checked = await _validate(cluster, group, old, new)
     if checked is None:
-        raise _cannot_withhold(group)
+        raise ClientError(await _cannot_withhold(cluster, group))
     never_written, _ = await _split_uncommitted(cluster, checked)
     started = Started(group, uuid.uuid4().hex, {tp: Move(old.get(tp), new[tp]) for tp in new})
     request = _request(ResetAction.START, group, old, new)
@@ -107,26 +108,17 @@ async def start_running_reset(
     request.never_written = [
         ResetTopicPartition(topic=topic, partition=index) for topic, index in never_written
     ]
-    may_have_started = False
-
-    async def start() -> None:
-        nonlocal may_have_started
-        try:
-            response = await ask_coordinator(cluster, request)
-        except Disconnected:
-            may_have_started = True
-            raise
-        if response is None:
-            raise _cannot_withhold(group)
-        if response.state in _REFUSALS:
-            raise _refusal(response, started, never_written)
-
     try:
-        await cluster.retry(start)
-    except (KafkaError, ClientError):
-        # After a lost response, a later refusal does not show that nothing was changed. The outcome will tell.
-        if not may_have_started:
-            raise
+        response, error, may_have_started = await cluster.exchange(request)
+    except ApiMissing:
+        raise ClientError(await _cannot_withhold(cluster, group)) from None
+    # After a lost response, a later refusal does not show that nothing was changed. The outcome will tell.
+    if may_have_started:
+        return started
+    if error is not None:
+        raise error
+    if response.state in _REFUSALS:
+        raise _refusal(response, started, never_written)
     return started
 
 
@@ -134,7 +126,7 @@ async def _validate(
     cluster: Cluster, group: str, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]
 ) -> ResetRunningGroupResponse | None:
     request = _request(ResetAction.VALIDATE, group, old, new)
-    return await cluster.retry(lambda: ask_coordinator(cluster, request))
+    return await ask_coordinator(cluster, request)
 
 
 def _request(
@@ -199,7 +191,11 @@ def _too_large(group: str) -> str:
     )
 
 
-def _cannot_withhold(group: str) -> ClientError:
-    return ClientError(
-        f"the coordinator of group {group} cannot reset a running group. Stop its consumers first"
-    )
+async def _cannot_withhold(cluster: Cluster, group: str) -> str:
+    """Return the message for a coordinator that is Apache Kafka, or kbroker before 0.25."""
+    if (await cluster.coordinator(group)).offers(DescribeHistoryRequest):
+        return (
+            f"the coordinator of group {group} runs a version of kbroker that cannot reset a running group. "
+            "Finish the upgrade of the brokers, or stop the group's consumers first"
+        )
+    return f"the coordinator of group {group} cannot reset a running group. Stop its consumers first"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from contextlib import aclosing
 
 from kbroker.client.admin.groups import list_groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.log_reader import Kind, LogReader
-from kbroker.client.progress.lag import lags_of
+from kbroker.client.progress.group_offsets import readers_of
 from kbroker.client.resending.receipts import open_reader
 from kbroker.client.search.browsing import Browser, Entry
 
@@ -51,13 +51,8 @@ class Records:
 
 
 async def groups_reading(
-    cluster: Cluster, topics: Iterable[str], seconds: float | None
+    cluster: Cluster, topics: Collection[str], seconds: float | None
 ) -> tuple[dict[str, set[str]], bool]:
     """Return the groups with offsets or assignments in each topic, and whether all groups were described in time."""
-    found: dict[str, set[str]] = {topic: set() for topic in topics}
-    listed = await list_groups(cluster)
-    told = (await lags_of(cluster, listed, seconds=seconds)).found
-    for group, (_, rows) in told.items():
-        for topic in found.keys() & {row.topic or "" for row in rows}:
-            found[topic].add(group)
-    return found, len(told) == len(listed) and not cluster.silent
+    readers, is_complete = await readers_of(cluster, await list_groups(cluster), topics, seconds)
+    return {topic: {each.described.group_id for each in of} for topic, of in readers.items()}, is_complete

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin import topic_changes
 from kbroker.client.admin.topic_description import cleanup_policy
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.batches import body_of, records_of
@@ -139,8 +139,8 @@ async def prepare(cluster: Cluster, topic: str, replicas: int) -> None:
     """
     if not await count_partitions(cluster, topic):
         try:
-            await topics_and_configs.create_topic(
-                cluster, topic, partitions=1, replicas=replicas, configs=_CONFIGS
+            await topic_changes.create_topic(
+                cluster, topic, partitions=1, replicas=replicas, configs=_CONFIGS, follows_cluster=True
             )
         except KafkaError as error:
             if error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:

@@ -32,7 +32,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from typing import NamedTuple
 
-from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin import topic_changes, topics_and_configs
 from kbroker.client.admin.topic_description import cleanup_policy
 from kbroker.client.admin.topics_and_configs import LATEST
 from kbroker.client.cluster import Cluster
@@ -83,7 +83,7 @@ class Run:
         self._producer = TransactionalProducer(cluster, self._topic)
         # Every failed record that has dead letters, with those of its dead letters that `choice` selects.
         self._letters: dict[Original, list[Stub]] = {}
-        self._replicas = topics_and_configs.DEFAULTS  # the dead-letter topic's replication factor
+        self._replicas = topic_changes.DEFAULTS  # the dead-letter topic's replication factor
 
     async def preview(self) -> None:
         """Count in `report` what a resend would do, without changing anything."""

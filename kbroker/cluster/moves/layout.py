@@ -31,6 +31,8 @@ class Aims:
     spread_to: frozenset[int] = frozenset()
     # Topics whose replicas are not moved for balancing or for spreading across racks.
     excluded_topics: frozenset[str] = frozenset()
+    # The replication factor to which topics that follow the cluster are raised.
+    default_factor: int = 1
     disk_percent_max: int = 80
     # The options of the internal topics, which drop replicas if only two brokers remain after a removal.
     internal_topics: Mapping[str, InternalTopic] = field(default_factory=dict)
@@ -85,6 +87,7 @@ class Layout:
         self.topics: list[list[Placed]] = []
         self.partitions: list[Placed] = []
         self.counts: Counter[int] = Counter()  # the number of planned replicas on each broker
+        self._lowest_factors: dict[Topic, int] = {}
 
     def read(self) -> Work[None]:
         """Load all partitions from the cluster state into this layout."""
@@ -132,9 +135,17 @@ class Layout:
             # Abandon the move. It cannot complete, because at least half of its target replicas will not come back.
             return False
         original = () if view.reassignment is None else view.reassignment.original
+        if len(target) > len(original):
+            # A user who has specified a factor since the move began may have asked for the same number of replicas.
+            return placed.topic.follows_cluster or len(target) <= self._lowest_factor(placed.topic)
         if view.is_crowded and crowding(self.racks, target) < crowding(self.racks, original):
             return True
         return aims.balance or any(id in aims.leaving or id not in state.unfenced for id in view.removing)
+
+    def _lowest_factor(self, topic: Topic) -> int:
+        if topic not in self._lowest_factors:
+            self._lowest_factors[topic] = min(each.replication_factor for each in topic.partitions)
+        return self._lowest_factors[topic]
 
     def _size_on(self, broker: int, topic: str, index: int) -> int:
         usage = self.usage.get(broker)

@@ -7,6 +7,7 @@ from collections.abc import Container
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from kbroker.cluster.loss_reports import LOST_ADVICE
 from kbroker.cluster.moves.layout import Layout, Placed
 from kbroker.cluster.moves.planner import Plan
 from kbroker.cluster.moves.steps import waits_for_replicas
@@ -136,6 +137,8 @@ def _rack_obstacles(layout: Layout) -> Work[list[str]]:
 
 def _why_stuck(layout: Layout, placed: Placed, stalled: Container[str]) -> str | None:
     view = placed.view
+    if view.is_lost:
+        return LOST_ADVICE
     if not placed.is_moving:
         waits = waits_for_replicas(layout, placed)
         return "the move waits until all replicas are in sync and intact" if waits else None

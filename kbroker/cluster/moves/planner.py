@@ -1,17 +1,20 @@
 """The planner, which decides where each replica should be. It does no I/O, and yields regularly.
 
-It first moves replicas off lost and leaving brokers. It then spreads replicas across racks, and balances the replica
-counts and finally the preferred leaders. It never changes a user's reassignment, and never plans more data for a broker
-than fits. It lowers a replication factor only for internal topics, when a removal leaves two brokers.
+It first moves replicas off lost and leaving brokers, and adds replicas to topics that follow the cluster. It then spreads
+replicas across racks, and balances the replica counts and finally the preferred leaders. It never changes a user's
+reassignment, and never plans more data for a broker than fits. It lowers a replication factor only for internal topics,
+when a removal leaves two brokers.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from kbroker.cluster.entities import PartitionState, Topic
+from kbroker.cluster.loss_reports import LOST_ADVICE
 from kbroker.cluster.moves.crowding import could_spread
 from kbroker.cluster.moves.evening import even_out
 from kbroker.cluster.moves.layout import Aims, Layout, Placed
@@ -22,10 +25,10 @@ from kbroker.model import NO_BROKER
 
 
 class Blocked(NamedTuple):
-    """A replica that must leave its broker or its rack, and cannot."""
+    """A replica that must leave its broker or its rack, or must be added, and cannot."""
 
     placed: Placed
-    # The broker that the replica must leave. NO_BROKER if any one of the replicas that share a rack could move.
+    # The broker that the replica must leave. NO_BROKER for a new replica, or if any of those that share a rack could move.
     broker: int
     reason: str  # a message for users, including the fix
 
@@ -49,6 +52,7 @@ def plan(state: ClusterState, aims: Aims, usage: Mapping[int, Usage]) -> Work[Pl
     for brokers in (aims.gone, aims.leaving - aims.gone):
         if brokers:
             result.blocked += yield from _vacate(layout, brokers)
+    result.blocked += yield from _grow(layout)
     if aims.balance and not result.awaited:
         yield from _spread_over_racks(layout)
         yield from even_out(layout, _Replicas(layout), layout.open)
@@ -83,6 +87,8 @@ def _vacate(layout: Layout, brokers: frozenset[int]) -> Work[list[Blocked]]:
 def _obstacle(placed: Placed) -> str | None:
     if placed.is_manual:
         return "a manual reassignment is in progress. Wait for it to finish, or cancel it"
+    if placed.view.is_lost:
+        return LOST_ADVICE
     if placed.view.leader == NO_BROKER:
         holders = _either(placed.view.isr or placed.start)
         return f"there is no leader to copy from. Start broker {holders}, or delete the topic"
@@ -168,6 +174,55 @@ def _too_full(layout: Layout, brokers: list[int], *, may_delete: bool = False) -
 
 def _either(brokers: tuple[int, ...] | list[int]) -> str:
     return " or ".join(map(str, brokers))
+
+
+# -- Adding replicas to topics that follow the cluster
+
+
+def can_grow(topic: Topic, view: PartitionState, factor: int, takers: Collection[int]) -> bool:
+    """Return whether a partition is to get `factor` replicas now, if only the brokers in `takers` accept new ones."""
+    return (
+        topic.follows_cluster
+        and len(view.replicas) < factor <= len({*view.replicas, *takers})
+        and view.leader != NO_BROKER
+    )
+
+
+def _grow(layout: Layout) -> Work[list[Blocked]]:
+    """Plan the missing replicas of topics that follow the cluster. Return the partitions that full disks block.
+
+    A partition gets all its missing replicas or none, because with two of three it would refuse `acks=all` whenever
+    either broker restarts. Its preferred leader stays, so that clients notice nothing.
+    """
+    factor, blocked = layout.aims.default_factor, []
+    for partitions in layout.topics:
+        of_topic = Counter[int]()
+        for placed in partitions:
+            is_settled = placed.version == placed.view.version and not (
+                placed.view.reassignment or layout.vacating.intersection(placed.start)
+            )
+            if is_settled and can_grow(placed.topic, placed.view, factor, layout.open):
+                free = [id for id in layout.open if id not in placed.start]
+                while len(placed.planned) < factor:
+                    if (new := _best_taker(layout, placed, free, of_topic)) == NO_BROKER:
+                        layout.plan(placed, placed.start)
+                        blocked.append(Blocked(placed, NO_BROKER, _too_full(layout, free)))
+                        break
+                    layout.plan(placed, (*placed.planned, new))
+                    free.remove(new)
+                of_topic.update(placed.planned)
+                yield 4 + 4 * factor * len(layout.open)
+            yield 1
+    return blocked
+
+
+def _best_taker(layout: Layout, placed: Placed, among: list[int], of_topic: Counter[int]) -> int:
+    """Return the best broker that has space for another replica of the partition, or NO_BROKER."""
+    return min(
+        (id for id in among if layout.has_room(placed, id)),
+        key=lambda id: (layout.rack_mates(placed.planned, id, without=id), of_topic[id], layout.counts[id]),
+        default=NO_BROKER,
+    )
 
 
 # -- Spreading replicas across racks, and balancing

@@ -1,4 +1,4 @@
-"""Chooses which moves of a plan start now: one replica per partition, and a few per receiving broker. No I/O."""
+"""Chooses which moves of a plan start now: one move per partition, and a few per receiving broker. No I/O."""
 
 from __future__ import annotations
 
@@ -27,13 +27,14 @@ class Steps(NamedTuple):
     moves: list[PlannedMove]
     is_done: bool
     crowded: list[Placed]  # the partitions whose spread across racks these moves make worse
+    growing: list[Placed]  # the partitions that are planned to get more replicas
 
 
 def next_steps(layout: Layout) -> Work[Steps]:
     """Return the next moves. Preferred leaders change last, when no replica is left to move."""
     incoming = _Incoming()
-    queues: tuple[list[Placed], ...] = ([], [], [], [], [])
-    misdirected, rebuilds, removals, others, reorders = queues
+    queues: tuple[list[Placed], ...] = ([], [], [], [], [], [])
+    misdirected, rebuilds, removals, growths, others, reorders = queues
     under_way = False
     for placed in layout.partitions:
         if placed.is_moving:
@@ -43,12 +44,14 @@ def next_steps(layout: Layout) -> Work[Steps]:
                 incoming.add(id, layout.bytes_missing(placed, id))
         elif placed.is_misdirected:
             misdirected.append(placed)
+        elif len(placed.planned) > len(placed.start):
+            growths.append(placed)
         elif placed.planned != placed.start:
             old = set(placed.start).difference(placed.planned)
             queue = rebuilds if old & layout.aims.gone else removals if old & layout.aims.leaving else others
             (queue if old else reorders).append(placed)
         yield 2
-    copies = misdirected + rebuilds + removals + others
+    copies = misdirected + rebuilds + removals + growths + others
     moves: list[PlannedMove] = []
     crowded = []
     for placed in copies if copies or under_way else reorders:
@@ -61,7 +64,7 @@ def next_steps(layout: Layout) -> Work[Steps]:
         if len(moves) == MOVES_PER_COMMAND_MAX:
             break
         yield 10
-    return Steps(moves, is_done=not (under_way or any(queues)), crowded=crowded)
+    return Steps(moves, is_done=not (under_way or any(queues)), crowded=crowded, growing=growths)
 
 
 def waits_for_replicas(layout: Layout, placed: Placed) -> bool:
@@ -80,6 +83,14 @@ def _step(layout: Layout, placed: Placed, incoming: _Incoming) -> tuple[int, ...
     start = placed.start
     if waits_for_replicas(layout, placed):
         return start
+    if len(placed.planned) > len(start):
+        # Add all replicas in one move. Until it completes, `acks=all` needs only a majority of the original replicas.
+        added = [id for id in placed.planned if id not in start]
+        if not all(incoming.admits(id, placed.size_bytes) for id in added):
+            return start
+        for id in added:
+            incoming.add(id, placed.size_bytes)
+        return placed.planned
     leaving = [id for id in start if id not in placed.planned]
     if not leaving:
         return start if placed.is_misdirected else placed.planned

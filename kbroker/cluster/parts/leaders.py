@@ -60,7 +60,11 @@ class Leaders:
         )
 
     def _reassign(self, command: c.Reassign, change: Change) -> list[KafkaError | None]:
-        return _outcomes(Leadership(self._state, change).reassign, command.moves)
+        outcomes = _outcomes(Leadership(self._state, change).reassign, command.moves)
+        for move, refusal in zip(command.moves, outcomes, strict=True):
+            if refusal is None:
+                self._state.topics_by_id[move.topic_id].follows_cluster = False
+        return outcomes
 
     def _move_replicas(self, command: c.MoveReplicas, change: Change) -> list[KafkaError | None]:
         return _outcomes(Leadership(self._state, change).move_by_plan, command.moves)

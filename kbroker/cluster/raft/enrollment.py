@@ -25,6 +25,7 @@ from kbroker.errors import StartError, StartOption
 from kbroker.model import NO_BROKER, new_uuid, same_cluster_id, uuid_text
 from kbroker.observe import logs
 from kbroker.seams import Random
+from kbroker.storage.identity import MARKER_FILE
 
 logger = logs.get_logger("cluster")
 
@@ -227,10 +228,10 @@ class Enrollment:
         no_log = not self._may_form and forming.has_no_log(node_id, voters, statuses)
         if no_log and self._has_heard_all(ALONE_LISTEN_SECONDS):
             return self._damage or StartError(
-                f"the data directory contains partitions, but neither {self._folder} nor another broker has "
-                "a metadata log with their topics. First start another broker of the original cluster, or "
-                "restore that folder. If neither is possible, start this broker once as a standalone broker "
-                "so that it adopts the partitions"
+                f"the data directory has been used before, but neither {self._folder} nor another broker has "
+                "a metadata log with its topics. First start another broker of the original cluster, or "
+                f"restore that folder. If neither is possible, remove {MARKER_FILE} from the data directory, "
+                "and start this broker once as a standalone broker so that it adopts the partitions"
             )
         why = forming.refusal(node_id, voters, statuses, self._folder)
         return None if why is None else StartError(why)

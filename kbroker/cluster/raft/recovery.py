@@ -195,6 +195,12 @@ def go_on_alone(disk: Disk, folder: str, node_id: int) -> None:
     disk.sync_dir(folder)
 
 
+def has_other_brokers(disk: Disk, folder: str, node_id: int) -> bool:
+    """Return whether the Raft journal in `folder` has another voter or broker than `node_id`. Changes no file."""
+    stored, machine = _load(disk, folder)
+    return bool({*format.voter_set_of(stored).ids, *machine.state.brokers} - {node_id})
+
+
 def _write_local_log(disk: Disk, folder: str, state: ClusterState, index: int) -> None:
     """Write a standalone broker's metadata log: an empty journal, and then a snapshot of `state`.
 

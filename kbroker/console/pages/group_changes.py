@@ -22,6 +22,7 @@ from kbroker.client.progress.resets import (
     plan_reset,
 )
 from kbroker.client.progress.running_resets import OutdatedPreview, plan_running_reset
+from kbroker.client.trash.undo import Forecast, forecast_group, undo_group
 from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.page import INT32_MAX, INT64_MAX, Page
@@ -177,14 +178,17 @@ async def delete(page: Page) -> Response:
         await plan_group_deletion(page.cluster, page.name),
         page.commands.of("group delete", page.name),
     )
-    page.shows(sorted(plan.offsets.items()))
+    forecast = await forecast_group(page.cluster, page.name) if plan.offsets else Forecast({}, [])
+    page.shows(sorted(plan.offsets.items()), forecast.is_final)
     if page.is_confirmed:
         await groups.delete_group(page.cluster, page.name)
-        return page.done(address("groups"), f"Deleted {page.name}.", command, effects.never)
+        undo = await undo_group(page.cluster, forecast, page.name, page.commands.for_messages)
+        return page.done(address("groups"), f"Deleted {page.name}.", command, effects.never, undo=undo)
     return page.confirm(
         question=f"Delete the group {page.name}?",
-        consequence="The group and its offsets will be permanently deleted.",
+        consequence="The group and its offsets will be deleted.",
         warnings=plan.warnings,
+        forecast=forecast,
         button="Delete the group",
         command=command,
         back=address("groups", page.name),

@@ -51,6 +51,8 @@ async def show(page: Page) -> Response:
         conditions=Counter(each.condition for each in health.unhealthy),
         fragile=some(health.fragile_topics),
         moves=page.rows(moves_under_way(found), "moves"),
+        deleted_by_config=list(found.deleted_by_config),
+        deleted_topics=some(list(found.deleted_by_config)),
         plan=found.plan,
         tiering=tier_health(found),
         stalls=stalls(found),

@@ -30,6 +30,9 @@ from kbroker.groups.target import NOTHING
 
 def join(state: GroupState, request: Join, now: Now) -> JoinResult:
     """Add a classic member or update its subscription, and move it one step towards its target assignment."""
+    # As in Kafka, this also refuses the classic members that the group already has (KAFKA-20640).
+    if state.env.settings.group_consumer_migration_policy.lower() == "disabled":
+        raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     members, is_static = state.members, request.instance_id is not None
     if is_static and request.member_id:
         before: Member | None = members.find(request.member_id, request.instance_id)

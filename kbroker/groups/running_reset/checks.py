@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.groups.classic.group import CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState
 from kbroker.groups.classic.subscriptions import topics_of
-from kbroker.groups.committed_offsets import is_of_other_topic
+from kbroker.groups.committed_offsets import resume_offset
 from kbroker.groups.events import Offset
 from kbroker.groups.group import Group
 from kbroker.groups.kinds import SHARE, STREAMS
@@ -23,8 +23,12 @@ if TYPE_CHECKING:
 
 UNDECODABLE = "its members' subscriptions or assignments cannot be decoded"
 
-# The name of Kafka Streams' assignor in a classic group. It also puts the partitions into each assignment's user data.
-_STREAMS_ASSIGNOR = "stream"
+# The classic assignors whose members tolerate an assignment from which the coordinator has removed partitions. Members of
+# other assignors may crash: Faust compares its partitions with the user data, and Goka those of its topics with each other.
+# KafkaJS calls round robin "RoundRobinAssigner". All other clients use the names of the Java client.
+_TOLERANT_ASSIGNORS = frozenset({"range", "roundrobin", "RoundRobinAssigner", "sticky", "cooperative-sticky"})
+_STREAMS_ASSIGNOR = "stream"  # Kafka Streams in a classic group
+_KAFKA_STREAMS = "it is a Kafka Streams application"
 
 
 class Verdict(NamedTuple):
@@ -70,18 +74,29 @@ def why_unsupported(group: Group, members: list[Holding]) -> str:
     """Return why partitions cannot be withheld from a group, or "" if they can."""
     if group.kind == SHARE:
         return "it is a share group"
-    classic = list(group.each_member()) if isinstance(group, ClassicGroup) else []
-    if group.kind == STREAMS or any(
-        protocol.name == _STREAMS_ASSIGNOR for each in classic for protocol in each.protocols
-    ):
-        return "it is a Kafka Streams application"
+    if group.kind == STREAMS:
+        return _KAFKA_STREAMS
     if members and group.protocol_type == "connect":
         return "its members are Kafka Connect workers"
     if members and group.protocol_type != CONSUMER_PROTOCOL_TYPE:
         return "its members are not consumers"
+    # Any assignor that a member offers may be selected in the reset's rebalances.
+    for member in group.each_member() if isinstance(group, ClassicGroup) else ():
+        for protocol in member.protocols:
+            if reason := why_intolerant(protocol.name):
+                return reason
     if any(each.partitions is None for each in members) or _subscribed(group) is None:
         return UNDECODABLE
     return ""
+
+
+def why_intolerant(assignor: str) -> str:
+    """Return why partitions cannot be removed from the assignments of a classic assignor, or "" if they can."""
+    if assignor in _TOLERANT_ASSIGNORS:
+        return ""
+    if assignor == _STREAMS_ASSIGNOR:
+        return _KAFKA_STREAMS
+    return f"consumers with the assignor {assignor!r:.100} may crash when the reset changes their assignment"
 
 
 def latest_offsets(hosted: HostedGroup, tps: list[PartitionKey]) -> list[int]:
@@ -94,11 +109,7 @@ def _offsets(
 ) -> list[int]:
     committed = hosted.offsets.committed
     ids = {topic: hosted.shard.context.id_of(topic) for topic in {topic for topic, _ in tps}}
-    found = ((pending.get(tp) or committed.get(*tp), ids[tp[0]]) for tp in tps)
-    return [
-        -1 if at is None or is_of_other_topic(at.topic_id, topic_id) else max(at.offset, -1)
-        for at, topic_id in found
-    ]
+    return [resume_offset(pending.get(tp) or committed.get(*tp), ids[tp[0]]) for tp in tps]
 
 
 def _assigned(hosted: HostedGroup, held: Mapping[PartitionKey, object]) -> set[PartitionKey]:

@@ -102,9 +102,10 @@ class RunningReset:
         """Commit 0 in those of the partitions that have no offset, and then begin the revocation."""
         for some in slices(tps):
             yield len(some)
-            offsets = zip(some, latest_offsets(self._hosted, some), strict=True)
-            writes = self._commit({tp: 0 for tp, offset in offsets if offset < 0})
-            if error := (yield from _first_error(writes)):
+            zeros, written = self._entries(dict.fromkeys(some, 0)), Awaited[CommitResult]()
+            # A transaction's offset is not enough, because the transaction may abort during the rebalances.
+            self._hosted.offsets.commit_where_missing(zeros, written, despite_transactions=True)
+            if error := (yield from written).error:
                 why = f"offset 0 could not be committed in the partitions that have no offset ({error.name})"
                 return self._end(ResetState.CANCELLED, error, why)
         self._revocation = Revocation(self._hosted, frozenset(self.outcomes.partitions), self._topic_ids)
@@ -166,15 +167,18 @@ class RunningReset:
 
     def _commit(self, offsets: dict[PartitionKey, int]) -> list[Awaited[CommitResult]]:
         """Pass offsets to the log before returning. One large commit would be encoded in steps, and could be overtaken."""
-        now_ms, writes = self._context.clock.wall_ms(), []
-        entries = [
-            (topic, at, Offset(offset, -1, "", now_ms, -1, self._topic_ids[topic]))
-            for (topic, at), offset in offsets.items()
-        ]
-        for some in slices(entries):
+        writes = []
+        for some in slices(self._entries(offsets)):
             writes.append(written := Awaited[CommitResult]())
             self._hosted.offsets.commit(Commit(written, -1, "", None, tuple(some)), lambda _: ErrorCode.NONE)
         return writes
+
+    def _entries(self, offsets: dict[PartitionKey, int]) -> list[tuple[str, int, Offset]]:
+        now_ms = self._context.clock.wall_ms()
+        return [
+            (topic, at, Offset(offset, -1, "", now_ms, -1, self._topic_ids[topic]))
+            for (topic, at), offset in offsets.items()
+        ]
 
     def _time_out(self) -> None:
         if not self._is_submitted:

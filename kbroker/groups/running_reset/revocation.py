@@ -15,7 +15,7 @@ from kbroker.groups.consumer.group import ConsumerGroup
 from kbroker.groups.consumer.withholding import ConsumerWithholding
 from kbroker.groups.events import Withhold
 from kbroker.groups.group import Group
-from kbroker.groups.running_reset.checks import UNDECODABLE, why_unsupported
+from kbroker.groups.running_reset.checks import UNDECODABLE, why_intolerant, why_unsupported
 from kbroker.groups.running_reset.members import holdings
 from kbroker.model import PartitionKey
 from kbroker.protocol.messages.own import RESET_RESPONSE_SECONDS
@@ -60,6 +60,9 @@ class Revocation:
         assert withholding is not None
         if withholding.has_failed:
             raise CannotWithhold(UNDECODABLE)
+        # Members that joined after the start may have brought another assignor.
+        if group.protocol_name is not None and (reason := why_intolerant(group.protocol_name)):
+            raise CannotWithhold(reason)
         if group.is_synced:
             withholding.note_announcement()
             self._hosted.handle(Withhold(withholding))

@@ -19,6 +19,7 @@ from kbroker.groups.target import NOTHING, Assignment
 from kbroker.groups.target_records import group_key
 from kbroker.groups.topic_catalog import TopicCatalog
 from kbroker.protocol.messages import share_group_records as m
+from kbroker.protocol.wire import OWN_TAG
 
 # The maximum number of nonexistent topics that a group remembers, which is as many as one member may subscribe to. The
 # oldest are forgotten first, and `share.auto.offset.reset` then applies to them again.
@@ -112,7 +113,7 @@ class ListingBuilder:
 
     def _tags_of(self, topic_id: bytes) -> bytes:
         first = self._added_from.get(topic_id)
-        return _NO_TAGS if first is None else _ADDED_FROM.pack(1, m.OWN_TAG, 4, first)
+        return _NO_TAGS if first is None else _ADDED_FROM.pack(1, OWN_TAG, 4, first)
 
     def finish(self, batch_bytes: int) -> Work[tuple[Listing, Record]]:
         """Return the listing and its record.
@@ -142,7 +143,7 @@ class ListingBuilder:
             names = compact_count(len(awaited)) + b"".join(awaited)
             # `compact_count` adds one, but a tagged field's size is stored without that, so subtract it first.
             size = compact_count(len(names) - 1)
-            tags = bytes((1, m.OWN_TAG)) + size + names
+            tags = bytes((1, OWN_TAG)) + size + names
         entries = self._entries.values()
         none = compact_count(0)
         return b"".join([b"\0\0", none, compact_count(len(entries)), *entries, none, tags])

@@ -5,7 +5,6 @@ Startup fails if clients would get access that Kafka denied them. Each group con
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 from uuid import UUID
@@ -14,8 +13,9 @@ from kbroker.cluster.commands import AlterAcls, AlterConfigs, ConfigChange, Enab
 from kbroker.config import ResourceType, Settings
 from kbroker.config.alter import SET, ConfigOp
 from kbroker.errors import StartError
-from kbroker.model import CLUSTER_METADATA_TOPIC, TopicPartition
+from kbroker.model import TopicPartition
 from kbroker.node import waiting
+from kbroker.node.startup import kafka_log_folder
 from kbroker.observe import logs
 from kbroker.seams import Disk
 from kbroker.security.acl_hosts import KAFKA_MATCHES_FROM, names_network, network_of
@@ -38,7 +38,7 @@ async def take_over(services: Services, partitions: Mapping[TopicPartition, UUID
     if found.fault:
         logger.warning(
             "ACLs of Apache Kafka not taken over, nor the configs of groups",
-            why=f"{_folder(services.settings)}: {found.fault}",
+            why=f"{kafka_log_folder(services.settings)}: {found.fault}",
             cure="if Kafka had ACLs or group configs, export them with `kbroker export FILE`, and apply the "
             "file with `kbroker import FILE`",
         )
@@ -59,9 +59,10 @@ def checked(
 ) -> KafkaMetadata | None:
     """Return Kafka's ACLs and group configs, or None if there is nothing to take over.
 
-    Raises StartError if a client would get access that Kafka denied, unless `kbroker.adopt.without.acls` is set.
+    Raises StartError if a client would get access that Kafka denied, unless `kbroker.adopt.without.acls` is set, or if
+    records would stay behind in Kafka's tiered storage, unless `kbroker.adopt.without.remote.records` is set.
     """
-    folder = _folder(settings)
+    folder = kafka_log_folder(settings)
     if not partitions and not disk.exists(folder):
         return None  # a new directory
     if partitions and settings.cluster:
@@ -69,8 +70,11 @@ def checked(
         return None
 
     from kbroker.node.takeover.metadata_log import read_metadata
+    from kbroker.node.takeover.remote_records import check_all_local
 
     found = read_metadata(disk, folder, partitions)
+    if not settings.kbroker_adopt_without_remote_records:
+        check_all_local(settings, disk, partitions, found)
     if not settings.kbroker_adopt_without_acls:
         _refuse_if_more_open(settings, folder, found.acls, found.fault)
         if not (found.fault or settings.cluster):
@@ -84,11 +88,6 @@ def checked(
                 "start this broker once as a standalone broker, or import the config",
             )
     return found
-
-
-def _folder(settings: Settings) -> str:
-    parent = settings.static.get("metadata.log.dir")
-    return f"{os.path.abspath(parent) if parent else settings.log_dir}/{CLUSTER_METADATA_TOPIC}-0"
 
 
 def _group_configs(configs: Mapping[tuple[str, str], str]) -> list[ConfigChange]:

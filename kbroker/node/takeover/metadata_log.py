@@ -1,4 +1,4 @@
-"""Reads ACLs and group configs from Apache Kafka's metadata log: first its newest snapshot, then the segments."""
+"""Reads ACLs, group configs and tiered topics from Apache Kafka's metadata log: its newest snapshot, then the segments."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from uuid import UUID
 
 from kbroker.config import ResourceType
+from kbroker.config.tiering import REMOTE_STORAGE_ENABLE
 from kbroker.errors import KafkaError, ProtocolError
 from kbroker.model import TopicPartition
 from kbroker.protocol.codec import decode
@@ -33,18 +34,20 @@ _READ = (_TOPIC, _CONFIG, _FEATURE_LEVEL, _ACL, _REMOVE_ACL)
 _SNAPSHOT_FOOTER = b"\x00\x00\x00\x04"  # the key of the control record that ends a snapshot
 
 _SNAPSHOT = re.compile(r"\d{20}-\d{10}\.checkpoint")
-_SEGMENT = re.compile(r"\d{20}\.log")
+SEGMENT = re.compile(r"\d{20}\.log")
 
 
 @dataclass(slots=True)
 class KafkaMetadata:
-    """The ACLs and group configs read from Kafka's metadata log.
+    """The ACLs, group configs and tiered topics read from Kafka's metadata log.
 
     If `fault` is set, the log could not be read completely or is outdated, so entries may be missing or stale.
     """
 
     acls_by_id: dict[bytes, Acl] = field(default_factory=dict)
     group_configs: dict[tuple[str, str], str] = field(default_factory=dict)  # by (group id, config name)
+    # The topics whose remote.storage.enable is true.
+    tiered_topics: set[str] = field(default_factory=set)
     metadata_version: int = 0
     fault: str | None = None
 
@@ -79,9 +82,13 @@ def _replay(value: bytes, found: KafkaMetadata, unknown_topics: dict[bytes, str]
         raise ValueError("it contains a record of an unknown version")
     kind = value[1]
     if kind == _TOPIC:
-        unknown_topics.pop(decode(TopicRecord, 0, value, _BODY_AT).topic_id, None)
+        topic = decode(TopicRecord, 0, value, _BODY_AT)
+        unknown_topics.pop(topic.topic_id, None)
+        found.tiered_topics.discard(
+            topic.name
+        )  # the configs of a deleted topic with this name no longer apply
     elif kind == _CONFIG:
-        _replay_config(decode(ConfigRecord, 0, value, _BODY_AT), found.group_configs)
+        _replay_config(decode(ConfigRecord, 0, value, _BODY_AT), found)
     elif kind == _FEATURE_LEVEL:
         feature = decode(FeatureLevelRecord, 0, value, _BODY_AT)
         if feature.name == "metadata.version":
@@ -97,19 +104,22 @@ def _replay(value: bytes, found: KafkaMetadata, unknown_topics: dict[bytes, str]
         raise ValueError("it contains an aborted migration from ZooKeeper")
 
 
-def _replay_config(config: ConfigRecord, group_configs: dict[tuple[str, str], str]) -> None:
+def _replay_config(config: ConfigRecord, found: KafkaMetadata) -> None:
+    if (config.resource_type, config.name) == (ResourceType.TOPIC, REMOTE_STORAGE_ENABLE):
+        is_tiered = (config.value or "").strip().lower() == "true"
+        (found.tiered_topics.add if is_tiered else found.tiered_topics.discard)(config.resource_name)
     if config.resource_type != ResourceType.GROUP:
         return
     if config.value is None:
-        group_configs.pop((config.resource_name, config.name), None)
+        found.group_configs.pop((config.resource_name, config.name), None)
     else:
-        group_configs[config.resource_name, config.name] = config.value
+        found.group_configs[config.resource_name, config.name] = config.value
 
 
 def _log(disk: Disk, folder: str) -> Iterator[RecordBatch]:
     """Yield the batches of the newest snapshot, and then the later batches. Raises ValueError if any are missing."""
     names = disk.list(folder)
-    segments = list(filter(_SEGMENT.fullmatch, names))
+    segments = list(filter(SEGMENT.fullmatch, names))
     if not segments:
         raise ValueError("it contains no segments")
     offset = 0

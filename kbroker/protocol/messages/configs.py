@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
-from kbroker.protocol.wire import INT8, STRING, Message, Struct, array, boolean, int8, int16, int32, string
+from kbroker.protocol.wire import (
+    INT8,
+    OWN_TAG,
+    STRING,
+    Message,
+    Struct,
+    array,
+    boolean,
+    int8,
+    int16,
+    int32,
+    string,
+)
 
 
 class DescribeConfigsResource(Struct):
@@ -17,6 +29,7 @@ class DescribeConfigsRequest(Message, key=32, valid="1-4", flexible=4):
     resources: list[DescribeConfigsResource] = array(DescribeConfigsResource)
     include_synonyms: bool = boolean("1+")
     include_documentation: bool = boolean("3+")
+    include_follows_cluster: bool = boolean("4+", ignorable=True, tag=OWN_TAG)
 
 
 class DescribeConfigsSynonym(Struct):
@@ -42,6 +55,9 @@ class DescribeConfigsResult(Struct):
     resource_type: int = int8()
     resource_name: str = string()
     configs: list[DescribeConfigsResourceResult] = array(DescribeConfigsResourceResult, shared=True)
+    # Whether the topic's replication factor follows the cluster. The field is sent only if the request sets
+    # `include_follows_cluster`, because some clients reject unknown tags.
+    follows_cluster: bool = boolean("4+", ignorable=True, tag=OWN_TAG)
 
 
 class DescribeConfigsResponse(Message, key=32, valid="1-4", flexible=4):

@@ -9,7 +9,19 @@ from kbroker.protocol.messages.consumer_group_records import (
     TargetValue,
 )
 from kbroker.protocol.messages.group_records import GroupMetadataKey, RecordType
-from kbroker.protocol.wire import INT32, STRING, Message, Struct, array, int8, int32, int64, string, uuid
+from kbroker.protocol.wire import (
+    INT32,
+    OWN_TAG,
+    STRING,
+    Message,
+    Struct,
+    array,
+    int8,
+    int32,
+    int64,
+    string,
+    uuid,
+)
 
 
 class ShareMemberValue(Message, valid="0", flexible=0):
@@ -35,10 +47,6 @@ class ShareCurrentValue(Message, valid="0", flexible=0):
     previous_member_epoch: int = int32()
     state: int = int8()
     assigned_partitions: list[TargetPartitions] = array(TargetPartitions)
-
-
-# The tag of kbroker's own fields. Kafka and older kbroker versions skip it. It is far above Kafka's tags, which start at 0.
-OWN_TAG = 100
 
 
 class TopicPartitionsInfo(Struct):

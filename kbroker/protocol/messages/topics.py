@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kbroker.protocol.wire import (
     INT32,
+    OWN_TAG,
     STRING,
     Message,
     Struct,
@@ -34,6 +35,8 @@ class CreatableTopic(Struct):
     replication_factor: int = int16()
     assignments: list[CreatableReplicaAssignment] = array(CreatableReplicaAssignment)
     configs: list[CreatableTopicConfig] = array(CreatableTopicConfig)
+    # A kbroker tool sets this field if the tool, and not its user, chose `replication_factor`.
+    follows_cluster: bool = boolean("5+", ignorable=True, tag=OWN_TAG)
 
 
 class CreateTopicsRequest(Message, key=19, valid="2-7", flexible=5):

@@ -63,6 +63,7 @@ from kbroker.replication.follower.last_copies import LastCopies
 from kbroker.replication.frames import FETCH, WANTS_PRODUCERS, pack_progress
 from kbroker.replication.roles import FollowerRole
 from kbroker.storage.checks.spot_checks import check_epochs
+from kbroker.storage.expiry import Cause
 from kbroker.storage.flushing.write_threads import LARGE_BYTES_MIN
 from kbroker.storage.pacing.pace import RATE_TIMES
 from kbroker.storage.salvage import salvage
@@ -249,9 +250,14 @@ class Following(FollowerRole):
             fetcher.log_moved()
         start = min(self._leader_start, log.flushed)
         if start > log.start and self._may_delete_before(start):
-            log.delete_before(start, partial(self._start_saved, start))
+            log.delete_before(start, partial(self._start_saved, start), self._deletion_cause())
         # Consumers may read only records that are both committed and flushed on this replica (rule 23).
         return min(self.leader_watermark, log.flushed)
+
+    def _deletion_cause(self) -> Cause:
+        if self.in_sync:
+            return Cause.FOLLOWING
+        return Cause.COPYING if self.partition.tp in self._context.began_empty else Cause.CATCHING_UP
 
     def _may_delete_before(self, offset: int) -> bool:
         if self._last_copies is None and self.partition.tier is not None:

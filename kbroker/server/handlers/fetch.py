@@ -20,7 +20,8 @@ Three cases differ:
 - When over 1,000 partitions of a session move at once, a request that began with few is answered without records,
   because it cannot pause while it reads. The client's next request can pause, and reads them.
 
-A damaged batch does not end the wait, because clients retry at once. Its error is sent whenever the response is due.
+A damaged batch does not end the wait, and for some clients an emptied last batch does not either. `fetch_sessions`
+explains what each client gets for them when the response is due.
 
 A tiered partition returns no records while a block of its records is loading from the bucket, and moves when the block
 arrives. A lost block is reported only after the wait has expired, because clients retry at once. A request that has no
@@ -220,7 +221,7 @@ class _Fetch(WaitingRequest, Reader):
         self._incremental = request.session_epoch > INITIAL_EPOCH
         replica = request.replica_state
         replica_id = request.replica_id if replica is None else replica.replica_id
-        session.set_reader(request.rack_id, replica_id, call.version)
+        session.set_reader(request.rack_id, replica_id, call)
         session.set_isolation(decided_only=request.isolation_level == READ_COMMITTED)
         # Set from the start of `serve` until `end`.
         self._step: ReadStep | None = None

@@ -115,7 +115,8 @@ def handle_sync_group(services: Services, call: Call, request: SyncGroupRequest)
     """SyncGroup: v0-5.
 
     The leader's request carries the assignments. A follower's response waits for them, and responses on its connection
-    stay in order.
+    stay in order. While the group is being loaded, the member is told to rejoin, because Java consumers and Connect workers
+    treat COORDINATOR_LOAD_IN_PROGRESS as fatal here (KAFKA-21468).
     v3 instance ids (KIP-345) · v4 flexible · v5 protocol type and name (KIP-559), both required
     """
     version = call.version
@@ -141,6 +142,8 @@ def handle_sync_group(services: Services, call: Call, request: SyncGroupRequest)
 def _sync_response(services: Services, group_id: str, synced: SyncResult, version: int) -> SyncGroupResponse:
     if synced.error == ErrorCode.NONE:
         services.readers.note_assignment(group_id)
+    elif synced.error == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+        return SyncGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS)
     return SyncGroupResponse(
         error_code=synced.error,
         protocol_type=synced.protocol_type,

@@ -31,7 +31,7 @@ def handle_describe_log_dirs(
 
     Describes the broker's only log directory. A null topic list means all hosted partitions, and an empty list means
     none. Partitions without a replica here are omitted. A failed directory gets KAFKA_STORAGE_ERROR. The directory of a
-    broker that is being removed is reported as cordoned.
+    broker that is being removed is reported as cordoned. The trash counts as usable space.
     Not supported: moving partitions between directories, so there are no future replicas.
     v2 flexible · v3 top-level error (KIP-784) · v4 space (KIP-827) · v5 cordoned directories (KIP-1066)
     """
@@ -40,7 +40,7 @@ def handle_describe_log_dirs(
         log_dir=directory.path, is_cordoned=not services.cluster.state.takes_replicas(services.node_id)
     )
     try:
-        result.usable_bytes = directory.disk.free_bytes(directory.path)
+        result.usable_bytes = directory.usable_bytes()
         result.total_bytes = directory.disk.total_bytes(directory.path)
     except OSError:
         result.error_code = ErrorCode.KAFKA_STORAGE_ERROR

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from kbroker.cluster.loss_reports import LOST_ADVICE
 from kbroker.cluster.state import PartitionState
 from kbroker.cluster.unclean import end_of_wait, wait_for_records
 from kbroker.cooperative import Work
@@ -30,7 +31,8 @@ def handle_describe_refusals(
 
     Reports logs that cannot be opened or are waiting for the bucket, a disk that rejects writes, and followers that lag
     although they are in the in-sync set. A partition may have no leader because its running replicas are empty. The
-    first running replica then reports which brokers the partition is waiting for.
+    first running replica then reports which brokers the partition is waiting for. The broker of a lost partition reports
+    how to bring it back online.
 
     Also reports the brokers that were demoted from leading partitions because they are slow. For this broker's disk, it
     reports the available space, why usage stays above the limit, and which writers are waiting because the disk is
@@ -79,6 +81,8 @@ def _saturation(services: Services) -> Saturation | None:
 
 def _wait(services: Services, view: PartitionState) -> str | None:
     state = services.cluster.state
+    if view.is_lost:
+        return LOST_ADVICE if services.node_id in view.replicas else None
     if services.node_id != next(filter(state.unfenced.__contains__, view.replicas), None):
         return None
     awaited = wait_for_records(state, view)

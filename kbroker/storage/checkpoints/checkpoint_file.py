@@ -78,7 +78,6 @@ class CheckpointFile:
         "_fsync",
         "_health",
         "_outdated",
-        "_path",
         "_queue",
         "_released",
         "_threads",
@@ -88,6 +87,7 @@ class CheckpointFile:
         "had_checksum",
         "name",
         "offsets",
+        "path",
     )
 
     def __init__(
@@ -109,7 +109,7 @@ class CheckpointFile:
         self.offsets: dict[TopicPartition, int] = {}
         self.deleted = DeletedPartitions()
         self._folder = folder
-        self._path = f"{folder}/{name}"
+        self.path = f"{folder}/{name}"
         self._disk = disk
         self._threads = threads
         self._queue = queue
@@ -140,7 +140,7 @@ class CheckpointFile:
         """Read the file. A missing file has no offsets. Raises ValueError if it is damaged, or OSError."""
         self.offsets = {}
         try:
-            self.offsets, self.had_checksum = read_checked_offsets(self._disk, self._path)
+            self.offsets, self.had_checksum = read_checked_offsets(self._disk, self.path)
         except (OSError, ValueError):
             self.deleted.add_any()
             raise
@@ -166,7 +166,7 @@ class CheckpointFile:
         mark = self.deleted.begin()
         # Use a different suffix than background writes, because a thread may be writing its own temporary file.
         fresh = self._write_beside(self._content(), ".new")
-        self._disk.rename(fresh, self._path)
+        self._disk.rename(fresh, self.path)
         if self._fsync:
             self._disk.sync_dir(self._folder)
         self._failed = False
@@ -193,8 +193,8 @@ class CheckpointFile:
         On a full disk, the write uses the reserved disk space, because no data can be deleted until the checkpoints are
         written.
         """
-        write = partial(prepare_file, self._disk, self._path, content, fsync=self._fsync, suffix=suffix)
-        reserve, path = self._health.reserve, self._path + suffix
+        write = partial(prepare_file, self._disk, self.path, content, fsync=self._fsync, suffix=suffix)
+        reserve, path = self._health.reserve, self.path + suffix
         try:
             return reserve.spend(write)
         except OSError as error:
@@ -219,7 +219,7 @@ class CheckpointFile:
                 yield in_thread(self._threads, self._write_beside, self._content(), TEMPORARY)
                 if not self._outdated:
                     break
-            put_in_place(self._disk, self._path)
+            put_in_place(self._disk, self.path)
         except Exception as error:
             self._health.not_written(self.name, error)
             raise

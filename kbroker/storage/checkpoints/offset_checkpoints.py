@@ -15,6 +15,7 @@ from kbroker.observe import logs
 from kbroker.seams import Clock, Disk, Threads
 from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.storage.checkpoints.compacted_offsets import CompactedOffsets
+from kbroker.storage.checkpoints.expected_files import ExpectedFiles
 from kbroker.storage.health import DirectoryHealth
 
 logger = logs.get_logger("storage")
@@ -37,6 +38,7 @@ class OffsetCheckpoints:
         "_starts",
         "_watermarks",
         "compacted",
+        "expected",
     )
 
     def __init__(
@@ -74,6 +76,7 @@ class OffsetCheckpoints:
         # The files in the order in which they must be written. `save` explains why the start offsets come first.
         self._files = (self._starts, self._recovery, self._watermarks)
         self.compacted = CompactedOffsets(file(COMPACTED_FILE), clock=clock, health=health)
+        self.expected = ExpectedFiles(folder, disk)
 
     @property
     def idle(self) -> bool:
@@ -114,8 +117,11 @@ class OffsetCheckpoints:
 
         Raises ValueError if the log start offsets of a single broker are damaged, because deleted records would
         reappear. A broker in a cluster ignores that damage, because each replica learns its start offset from its
-        leader.
+        leader. Also raises ValueError if the file is missing although `rely_on_starts` was called.
         """
+        self.expected.read()
+        if self.expected.is_missing(STARTS_FILE):
+            raise ValueError(f"{self._starts.path} is missing")
         for file in self._files:
             try:
                 file.read()
@@ -123,6 +129,8 @@ class OffsetCheckpoints:
                 if file is self._starts and not self._checksums:
                     raise
                 logger.warning("checkpoint not used", file=file.name, why=str(error))
+        if not self._checksums and any(self.starts.values()):
+            self.rely_on_starts()  # releases before 0.26 did not record this
 
     def named(self) -> set[TopicPartition]:
         """Return the partitions that have had records, according to their recovery points and start offsets."""
@@ -201,6 +209,12 @@ class OffsetCheckpoints:
             done(error)
             return
         done(None)
+
+    def rely_on_starts(self) -> None:
+        """Record that the saved start offsets hide records of a log that has no other replica to learn them from."""
+        # Without fsync, a power cut could lose the file, and keep the record of it.
+        if self._fsync:
+            self.expected.add(STARTS_FILE)
 
     def correct_start(self, tp: TopicPartition, start: int) -> None:
         """Replace a wrong start offset. Durable when this returns."""

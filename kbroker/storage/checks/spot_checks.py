@@ -14,6 +14,7 @@ from kbroker.storage.checks.log_check import segment_number
 from kbroker.storage.log import PartitionLog
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.lookup import last_batches_in
+from kbroker.storage.segments.offset_rules import check_place
 from kbroker.storage.segments.region import Region, base_offset_at
 from kbroker.storage.segments.segment import Segment
 
@@ -35,7 +36,7 @@ def check_edges(log: PartitionLog, region: Region, offset: int, *, gaps: bool) -
         end = log.segments[number + 1].base if number + 1 < len(log.segments) else log.end
         if behind:
             batch, end = behind[0], behind[1].base if behind[1:] else end
-            scan.check_place(batch.position, batch.base, batch.last, batch.epoch, end=end)
+            check_place(batch.position, batch.base, batch.last, batch.epoch, end=end)
 
 
 def check_epochs(log: PartitionLog, *offsets: int) -> None:
@@ -82,7 +83,7 @@ def check_last_batch(log: PartitionLog, leader_epoch: int) -> int | None:
 def _check_epoch(log: PartitionLog, batch: scan.BatchHeader) -> None:
     for offset in (max(batch.base, log.start), batch.last):
         noted = log.epochs.epoch_at(offset)
-        scan.check_place(batch.position, offset, batch.last, batch.epoch, epoch_noted=noted)
+        check_place(batch.position, offset, batch.last, batch.epoch, epoch_noted=noted)
 
 
 def _check_gap(segment: Segment, offset: int) -> None:
@@ -92,7 +93,7 @@ def _check_gap(segment: Segment, offset: int) -> None:
     """
     expected = segment.base
     for number, batch in enumerate(_headers(segment, segment.indexed_position(offset - 1))):
-        scan.check_place(batch.position, batch.base, batch.last, batch.epoch, expected=expected)
+        check_place(batch.position, batch.base, batch.last, batch.epoch, expected=expected)
         if number and batch.last >= offset:
             return
         expected = batch.last + 1

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from kbroker.seams import Disk
 from kbroker.storage.derived.epochs import EpochCache
 from kbroker.storage.files.failures import passes
-from kbroker.storage.segments.scan import Damaged, check_by, check_place
+from kbroker.storage.segments.offset_rules import check_place
+from kbroker.storage.segments.scan import Damaged, check_by
 
 if TYPE_CHECKING:
     from kbroker.storage.derived.aborted_pages import Pages

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from kbroker.cooperative import Work, run_now
 from kbroker.protocol.records import TRANSACTIONAL
+from kbroker.storage.checkpoints.expected_files import checksums_of
 from kbroker.storage.derived.epochs import EpochCache, load_epochs, recover_epochs
 from kbroker.storage.derived.producers import ProducerStates, SentBatch
 from kbroker.storage.derived.snapshots import Snapshots, took_batch
@@ -123,7 +124,11 @@ class DerivedState:
             states = self._producers or ProducerStates()
             noted = states.begun(), states.have_ended
         begun, have_ended = noted
-        if begun or have_ended or found.aborted or found.had_aborted or found.markers:
+        folder = self._folder
+        is_expected = (
+            checksums_of(folder.topic_id, folder.tp.partition) in folder.context.checkpoints.expected
+        )
+        if begun or have_ended or found.aborted or found.had_aborted or found.markers or is_expected:
             loading = self._transaction_files(end).load(
                 found.aborted,
                 begun,
@@ -131,6 +136,7 @@ class DerivedState:
                 trusted=found.trusted,
                 compacted=gaps,
                 damaged=found.damaged_at is not None,
+                has_snapshots=bool(found.snapshots),
             )
             self.transactions = (yield from loading) or None
 

@@ -5,7 +5,8 @@ with the log, and are trusted. Entries beyond that point, and those of a damaged
 
 Kafka's `.txnindex` format has no checksum, and a lost entry would expose aborted records to consumers. The file
 `aborted-checksums` therefore stores the base offset and `Checksum.value` of each segment that has entries. If an index
-does not match its checksum, it is rebuilt from the segment.
+does not match its checksum, it is rebuilt from the segment. If the checksums themselves were removed, all indexes of the
+log are rebuilt. `ExpectedFiles` shows that, and so does the absence of all producer snapshots.
 
 A rebuild checks the batches, and skips damaged ones up to the next entry of the offset index. Transactions that were
 open at the damage have an unknown outcome, so a lookup of their offsets fails. An index that was rebuilt across or
@@ -27,6 +28,7 @@ from kbroker.cooperative import ITEM_BYTES, Work
 from kbroker.observe import logs
 from kbroker.protocol.markers import is_abort
 from kbroker.protocol.records import CONTROL, TRANSACTIONAL
+from kbroker.storage.checkpoints.expected_files import checksums_of
 from kbroker.storage.derived import aborted_pages
 from kbroker.storage.derived.aborted import ENTRY_SIZE, AbortedIndex, AbortedTxn, Checksum
 from kbroker.storage.derived.aborted_pages import (
@@ -52,9 +54,9 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("storage")
 
-# If a log's `.txnindex` files may have been lost, at most this many bytes of its newest segments (a few thousand
-# batches) are scanned for aborted transactions. Older segments are assumed to have none, as Kafka assumes for the whole
-# log.
+# If a log has transactions but no `.txnindex` files, and nothing shows that they were removed, at most this many bytes of
+# its newest segments (a few thousand batches) are scanned for aborted transactions. Older segments are assumed to have
+# none, as Kafka assumes for the whole log. A takeover or an upgrade would otherwise read every transactional log.
 LOOKED_THROUGH_BYTES_MAX = 16 << 20
 
 _CHECKSUM = Struct(">qI")
@@ -74,7 +76,9 @@ class TransactionFiles:
     __slots__ = (
         "_disk",
         "_end",
+        "_expected",
         "_folder",
+        "_listed_as",
         "_reached",
         "_segments",
         "_skipped",
@@ -86,6 +90,8 @@ class TransactionFiles:
     def __init__(self, folder: LogFolder, segments: Segments, snapshots: Snapshots, end: int) -> None:
         self._folder = folder
         self._disk = folder.context.disk
+        self._expected = folder.context.checkpoints.expected
+        self._listed_as = checksums_of(folder.topic_id, folder.tp.partition)
         self._segments = segments
         self._snapshots = snapshots
         self._end = end
@@ -106,6 +112,7 @@ class TransactionFiles:
         trusted: int,
         compacted: bool,
         damaged: bool,
+        has_snapshots: bool,
     ) -> Work[Transactions]:
         """Load the log's transactions, and repair its index files so that they are correct below offset `trusted`.
 
@@ -115,7 +122,7 @@ class TransactionFiles:
 
         Set `compacted` if the log is or once was compacted. Offset gaps are then accepted, and entries whose marker is
         gone are removed. Set `damaged` if recovery has kept a damaged batch. The scan then verifies CRCs, and skips
-        damaged batches.
+        damaged batches. `has_snapshots` is whether startup has found a producer snapshot.
         """
         self._start = start
         files: dict[int, Pages | None] = {}
@@ -124,9 +131,13 @@ class TransactionFiles:
             if self._disk.exists(self._path(base)):
                 files[base] = yield from self._read(base)
         checksums = self._read_checksums()
-        differing = [] if checksums is None else self._differing(files, checksums)
-        files |= dict.fromkeys(differing)
-        if not files and checksums is None:
+        were_removed = checksums is None and self._listed_as in self._expected
+        if checksums is not None:
+            self._expected.add(self._listed_as)  # releases before 0.26 did not record this
+            files |= dict.fromkeys(self._differing(files, checksums))
+        elif were_removed or not has_snapshots:
+            files |= dict.fromkeys(each.base for each in self._segments.all)
+        elif not files:
             files = self._missing()
         stale = any(each[-1].last_marker >= trusted for each in files.values() if each)
         files = {base: own and self._truncated(own, trusted) for base, own in files.items()}
@@ -142,7 +153,7 @@ class TransactionFiles:
         else:
             transactions = Transactions(begun)
         recent = transactions.recent
-        unsaved = stale or bool(recent) or (bool(pages) if checksums is None else corrected)
+        unsaved = were_removed or stale or bool(recent) or (bool(pages) if checksums is None else corrected)
         while pages and len(recent) + pages[-1].entries <= 2 * aborted_pages.RECENT_ENTRIES:
             older = self._entries(pages.pop())
             older.merge(recent)
@@ -153,7 +164,7 @@ class TransactionFiles:
         return transactions
 
     def _read_checksums(self) -> dict[int, int] | None:
-        """Return the checksums by base offset, or None if their file is missing or torn. The indexes are then trusted."""
+        """Return the checksums by base offset, or None if their file is missing or torn."""
         try:
             return dict(_CHECKSUM.iter_unpack(self._disk.read(f"{self._folder.path}/{ABORTED_CHECKSUMS}")))
         except (FileNotFoundError, error):
@@ -305,10 +316,11 @@ class TransactionFiles:
                     file.close()
                 written.append(file)
         had_checksums = disk.exists(f"{self._folder.path}/{ABORTED_CHECKSUMS}")
-        if paged or index or had_checksums or transactions.skipped:
+        if paged or index or had_checksums or transactions.skipped or self._listed_as in self._expected:
             if not had_checksums:
                 transactions.name_made()
             written.append(self._save_checksums(paged, transactions))
+            self._expected.add(self._listed_as)
         transactions.index_saved(self._end)
         return written
 

@@ -44,6 +44,11 @@ class Freeing:
         self._is_released = False
         self._hurried_until = 0.0
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether removed files still use disk space."""
+        return bool(self._files)
+
     def hurry(self) -> None:
         """Free removed files at once for the next HURRY_SECONDS, because disk space is short.
 

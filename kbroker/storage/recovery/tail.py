@@ -22,6 +22,7 @@ from kbroker.storage.files.reserve import Reserve
 from kbroker.storage.recovery.listing import FoundLog
 from kbroker.storage.recovery.verdict import Expected
 from kbroker.storage.segments import scan
+from kbroker.storage.segments.offset_rules import check_place
 from kbroker.storage.segments.scan import HEADER_SIZE, SLICE_BYTES, Damaged
 from kbroker.storage.segments.segment import (
     GAP_IN_SEGMENT_MAX,
@@ -173,7 +174,7 @@ class TailCheck:
                 if base != expected or epoch != newest:
                     self._misplaced, skips = True, resumes and at == position
                     end = segment.base + INT32_MAX + 1
-                    scan.check_place(
+                    check_place(
                         at,
                         base,
                         last,

@@ -1,16 +1,14 @@
 """Finds the ranges of a segment whose batches have a wrong CRC or wrong offsets. This module only reads.
 
-A damaged batch may have a wrong length, so the search resumes at the next entry of the offset index. That is also the
-only way for a reader to get past the damage.
+`offset_rules` says which offsets are wrong, and where the search resumes after a damaged batch.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.cooperative import ITEM_BYTES, Work
-from kbroker.storage.segments import scan
+from kbroker.storage.segments import offset_rules, scan
 from kbroker.storage.segments.index import OffsetIndex
 
 if TYPE_CHECKING:
@@ -40,14 +38,16 @@ def find(disk: Disk, segment: Segment, end: int, *, gaps: bool) -> Work[list[Dam
     index.truncate_position(size)
     position, offset, indexed_last = 0, segment.base, None
     while damage := (yield from _next_damage(segment, position, offset, indexed_last, end, gaps=gaps)):
-        at = bisect_right(index.positions, damage.position)
+        resumed, indexed_last = offset_rules.resume_after_position(
+            index, damage.position, base=segment.base, end=end
+        )
         if found and found[-1].end_position == damage.position:
             damage = found.pop()
         # A segment whose first header is broken cannot be loaded, so no reader can get past that damage.
-        if at == len(index) or (not damage.position and not any(scan.walk_readable(segment.file, 0, size))):
+        if resumed is None or (not damage.position and not any(scan.walk_readable(segment.file, 0, size))):
             return [*found, damage._replace(end_position=size, end=end)]
-        position, offset, indexed_last = index.positions[at], damage.offset, segment.base + index.offsets[at]
-        found.append(damage._replace(end_position=position, end=min(indexed_last, end)))
+        position, offset = resumed, damage.offset
+        found.append(damage._replace(end_position=position, end=indexed_last))
         yield READ_BYTES // ITEM_BYTES
     return found
 
@@ -70,17 +70,15 @@ def _next_damage(
         for at, length, base, last, epoch, _, _ in scan.check_by(
             read, position, file.size, READ_BYTES, file.size
         ):
-            if indexed_last is not None and last != indexed_last:
-                raise scan.Damaged(
-                    at, f"a batch ends at offset {last}, but the index expects it to end at {indexed_last}"
+            if indexed_last is not None:
+                offset_rules.check_resumed_place(
+                    at, base, last, expected=offset, indexed_last=indexed_last, end=end
                 )
-            # If the offsets go backward in a compacted log, count the previous batch as damaged too. Its base offset
-            # may be too high, which would have passed as a compaction gap.
-            if gaps and base < offset:
+            elif offset_rules.blames_previous(base, offset, gaps=gaps):
                 position, offset = before
                 raise scan.Damaged(position, f"a batch with offset {base} follows one with a higher offset")
-            may_skip = gaps or indexed_last is not None
-            scan.check_place(at, base, last, epoch, expected=offset, end=end, gaps=may_skip)
+            else:
+                offset_rules.check_place(at, base, last, epoch, expected=offset, end=end, gaps=gaps)
             before, indexed_last = (position, offset), None
             position, offset = at + length, last + 1
             yield length // ITEM_BYTES

@@ -46,8 +46,8 @@ class _Context(Protocol):
 class SearchedLog(Protocol):
     """The part of a `PartitionLog` that a search uses."""
 
-    truncations: int
-
+    @property
+    def truncations(self) -> int: ...
     @property
     def context(self) -> _Context: ...
     @property
@@ -132,10 +132,10 @@ def _first_since(
         if segment.base >= up_to:
             break
         if not segment.timestamps_known:
-            yield from _load(log, segment, blocking)
+            yield from load_indexes(log, segment, blocking)
         if segment.max_timestamp < timestamp:
             continue
-        index = yield from _load(log, segment, blocking)
+        index = yield from load_indexes(log, segment, blocking)
         at = index.floor(max(segment.times.floor(timestamp), start - segment.base))
         while batch := (yield from _next_batch(segment.file, at, up_to, timestamp, blocking)):
             if batch.last >= start and (
@@ -156,15 +156,15 @@ def _newest(
             break
         if number + 1 < len(segments) and segments[number + 1].base <= up_to:
             if not segment.timestamps_known:
-                yield from _load(log, segment, blocking)
+                yield from load_indexes(log, segment, blocking)
             timestamp, last = segment.max_timestamp, segment.max_timestamp_offset
         else:
-            timestamp, last = yield from _newest_below(log, segment, up_to, blocking)
+            timestamp, last = yield from newest_below(log, segment, up_to, blocking)
         if timestamp > newest:
             newest, offset, where = timestamp, last, segment
     if where is None:
         return None
-    at = (yield from _load(log, where, blocking)).floor(offset - where.base)
+    at = (yield from load_indexes(log, where, blocking)).floor(offset - where.base)
     while batch := (yield from _next_batch(where.file, at, offset + 1, newest, blocking)):
         if batch.last == offset:
             return (yield from record_in(where.file, batch, newest, 0, bytes_max, blocking))
@@ -173,11 +173,11 @@ def _newest(
     return None
 
 
-def _newest_below(
+def newest_below(
     log: SearchedLog, segment: Segment, up_to: int, blocking: Blocking
 ) -> Steps[tuple[int, int]]:
     """Return (largest timestamp, last offset of its batch) of the segment's batches below `up_to`."""
-    at, last_indexed = (yield from _load(log, segment, blocking)).below(up_to - segment.base)
+    at, last_indexed = (yield from load_indexes(log, segment, blocking)).below(up_to - segment.base)
     timestamp, offset = segment.times.last_up_to(last_indexed, segment.base)
     while (
         batch := (yield from _next_batch(segment.file, at, up_to, timestamp + 1, blocking))
@@ -187,7 +187,7 @@ def _newest_below(
     return timestamp, offset
 
 
-def _load(log: SearchedLog, segment: Segment, blocking: Blocking) -> Steps[OffsetIndex]:
+def load_indexes(log: SearchedLog, segment: Segment, blocking: Blocking) -> Steps[OffsetIndex]:
     """Load the segment's indexes, and return its offset index. They may be unloaded again once the search yields."""
     if segment.index is None:
         if (files := segment.uncached_indexes()) is not None:

@@ -25,7 +25,7 @@ class TruncatableLog(Protocol):
 
     truncations: int
 
-    def hole_met(self, segment: Segment, offset: int, next_base: int) -> None: ...
+    def hole_met(self, segment: Segment, offset: int, next_base: int, stop: bool) -> None: ...
 
 
 class Archived(Protocol):
@@ -123,11 +123,12 @@ def find_region(
     max_bytes: int,
     min_one: bool,
     wait: bool,
+    stop_at_hole: bool,
 ) -> Region | None:
     """Find a range of complete batches in one segment, from the batch that contains `offset` to below `up_to`.
 
     All batches below `up_to` must be readable, although a thread may still be writing later ones, up to `log_end`.
-    Raises Damaged if the log cannot be read at `offset`.
+    Raises Damaged if the log cannot be read at `offset`. With `stop_at_hole`, that includes a missing segment.
     """
     at = len(segments) - 1
     if offset < segments[at].base:
@@ -158,7 +159,7 @@ def find_region(
         if segment.damage is not None:
             raise segment.damage
         if at < len(segments) and offset < end:
-            log.hole_met(segment, offset, end)
+            log.hole_met(segment, offset, end, stop_at_hole)
     return None
 
 

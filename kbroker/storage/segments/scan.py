@@ -80,6 +80,15 @@ class Damaged(Exception):
         self.why = why
 
 
+class Missing(Damaged):
+    """A segment ends at file position `position`, although the next segment begins only at offset `next_base`."""
+
+    def __init__(self, position: int, offset: int, next_base: int) -> None:
+        why = f"offsets {offset} to {next_base - 1} are missing: a segment was removed or shortened"
+        super().__init__(position, why)
+        self.next_base = next_base
+
+
 class NotCached(Exception):
     """Batch headers are not in the page cache, and the caller did not want to wait for the disk."""
 
@@ -330,35 +339,6 @@ def _whole_batches(read: Read, at: int, end: int, chunk: int, enough: int, *, ch
                 from_, start, after, have = at, 0, size, len(data)
             yield RecordBatch(data[start:after])
         at = following
-
-
-def check_place(
-    at: int,
-    base: int,
-    last: int,
-    epoch: int,
-    *,
-    expected: int = 0,
-    end: int = 1 << 63,
-    gaps: bool = True,
-    epoch_before: int | None = None,
-    epoch_noted: int | None = None,
-) -> None:
-    """Check the offsets and leader epoch of the batch at file position `at`. Raises Damaged.
-
-    The CRC covers neither the base offset nor the epoch. The batch must begin at offset `expected`, or above it in a
-    log with `gaps`, and must end below `end`. Its epoch must be at least `epoch_before`, that of the previous batch,
-    and must equal `epoch_noted`, which comes from the leader epoch checkpoint.
-    """
-    if base < expected or (base > expected and not gaps):
-        raise Damaged(at, f"a batch has offset {base} where {expected} was expected")
-    if not base <= last < end:
-        raise Damaged(at, f"a batch has offsets {base} to {last}, but must end below {end}")
-    if epoch_before is not None and epoch < epoch_before:
-        raise Damaged(at, f"epoch {epoch} is out of order after epoch {epoch_before}")
-    if epoch_noted is not None and epoch != epoch_noted:
-        why = f"offset {base} has leader epoch {epoch}, but leader-epoch-checkpoint says {epoch_noted}"
-        raise Damaged(at, why)
 
 
 def check_written(file: File, at: int, end: int) -> None:

@@ -16,6 +16,7 @@ from kbroker.groups.group_shard import HostedGroup
 from kbroker.replication import record_deletion
 from kbroker.replication.partition import Partition
 from kbroker.server.services import Services
+from kbroker.storage.expiry import Cause
 from kbroker.storage.segments.lookup import OffsetAtTime, find_now
 from kbroker.testing.faults.script import Advance
 from kbroker.transactions.hosted import HostedId
@@ -102,7 +103,7 @@ async def _first_since(
 async def _delete_before(partition: Partition, offset: int) -> None:
     deleted: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
     record_deletion.delete_records(
-        partition, offset, lambda _, error: deleted.set_result(error), DELETE_TIMEOUT_MS
+        partition, offset, lambda _, error: deleted.set_result(error), DELETE_TIMEOUT_MS, cause=Cause.FINAL
     )
     if error := await deleted:
         raise error

@@ -178,7 +178,7 @@ def test_the_hint_for_the_tls_key_option_fits_the_command(cli, topic):
 
 
 def test_a_name_that_begins_with_a_dash_is_accepted_after_a_double_dash(cli):
-    assert "created -x-y with 1 partition\n" == cli("topic", "create", "--", "-x-y").out
+    assert "created -x-y with 1 partition and 1 replica\n" == cli("topic", "create", "--", "-x-y").out
     assert "deleted -x-y\n" == cli("topic", "delete", "--yes", "--", "-x-y").out
 
 

@@ -59,16 +59,21 @@ def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_ba
         cluster.start(only)
         cli("backup", "now")
 
-        [loss] = status_when(cli, lambda found: found["ok"] and found["lost_partitions"])["lost_partitions"]
-        assert ["lost", "ledger", "0", str(only)] == cli("cluster", "status").rows[-1][:4]
-        shown = on_terminal(process, "cluster", "status", "-b", cluster.bootstrap_servers).decode()
+        [loss] = status_when(cli, lambda found: found["lost_partitions"])["lost_partitions"]
+        rows = cli("cluster", "status", code=1).rows
+        assert (["lost", "ledger", "0", str(only)], True) == (rows[-1][:4], loss["offline"])
+        [reason] = [row[-1] for row in rows if "offline" in row]
+        assert ("volume mounted" in reason, "kbroker cluster accept-loss" in reason) == (True, True)
+        shown = on_terminal(process, "cluster", "status", "-b", cluster.bootstrap_servers, code=1).decode()
         assert f"{loss['restore_command']} -b {cluster.bootstrap_servers}" in shown
-        assert "restore within kbroker.bucket.keep.ms" in shown
+        assert "restore within kbroker.bucket.keep.ms" not in shown
         words = shlex.split(loss["restore_command"])[1:]
         at = words.index("--point")
-        assert f"before that loss, pass --point {words[at + 1]}\n" in cli(*words[:at], "--as", "newest").err
-        assert "restarted without its data" not in cli(*words).err
-        assert ["one", "two"] == cli("consume", "ledger-restored", "-e").out.split()
+        assert "has a lost partition. Restore under another name" in cli(*words[:at], code=1).err
+        cli(*words[:at], "--as", "newest")
+        cli(*words)
+        for copy in "newest", "ledger-restored":
+            assert ["one", "two"] == cli("consume", copy, "-e").out.split()
 
         monkeypatch.setattr(questions, "find_caller", lambda: Caller.TYPED_WITH_PIPE)
         assert "--yes" in cli("cluster", "accept-loss", code=1).err
@@ -77,7 +82,7 @@ def test_status_names_a_lost_partition_with_a_command_that_brings_its_records_ba
             assert "no topic typo" in cli("cluster", "accept-loss", "typo", code=1).err.replace("'", "")
             assert "no loss to accept" in cli("cluster", "accept-loss", "ledger-restored").out
         assert "accepted the loss in ledger" in cli("cluster", "accept-loss").out
-        status_when(cli, lambda found: not found["lost_partitions"])
+        status_when(cli, lambda found: found["ok"] and not found["lost_partitions"])
 
 
 def test_status_shows_how_far_the_backup_is_behind_and_why(cli, monkeypatch, tmp_path):

@@ -10,11 +10,12 @@ import pytest
 from kbroker.children.ports import reserve_port
 from kbroker.cli import kafka_tools
 from kbroker.client import cluster, connection
-from kbroker.client.admin import topics_and_configs
+from kbroker.client.admin import topic_changes
 from kbroker.client.connection import Address
 from kbroker.client.errors import ClientError, OtherCluster
 from kbroker.client.identity import NamedCluster, Successor
 from kbroker.client.sasl import Credentials
+from kbroker.protocol.messages.topics import CreateTopicsRequest
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
 from tests.support.console import Visitor, console, hidden_fields
@@ -133,7 +134,7 @@ async def test_a_login_does_not_go_to_an_advertised_address_of_another_cluster(m
         with Broker(SASL | options):
             async with cluster.Cluster([at], sasl=Credentials("PLAIN", "ann", "secret")) as client:
                 with pytest.raises(OtherCluster, match=r"advertised\.listeners"):
-                    await client.controller()
+                    await client.route(CreateTopicsRequest())
 
     assert [str(at)] == logins
 
@@ -156,7 +157,7 @@ async def test_a_broker_without_kip_1242_is_checked_after_the_login(monkeypatch)
         with Broker(SASL | options):
             async with cluster.Cluster([at], sasl=Credentials("PLAIN", "ann", "secret")) as client:
                 with pytest.raises(OtherCluster, match="where another cluster"):
-                    await client.controller()
+                    await client.route(CreateTopicsRequest())
 
 
 async def test_listing_topics_takes_one_request(broker, monkeypatch):
@@ -200,7 +201,7 @@ async def test_a_new_cluster_at_the_address_is_followed_only_if_it_may_succeed(
                     if follows
                     else pytest.raises(ClientError, match="but now belongs to another")
                 ):
-                    await topics_and_configs.create_topic(client, "new", partitions=1, replicas=1, configs={})
+                    await topic_changes.create_topic(client, "new", partitions=1, replicas=1, configs={})
 
             assert follows == ("new" in second.topics())
 

@@ -44,7 +44,7 @@ def test_a_healthy_cluster_passes_the_checks(cli, broker):
         found
     )
     assert {"create topic", "produce", "clock", "consume", "delete topic"} <= set(found)
-    assert not [name for name in broker.topics() if name.startswith(walk.TOPIC_PREFIX)]
+    assert not [name for name in broker.topics() if name.startswith("kbroker-doctor-")]
 
 
 def test_an_existing_topic_is_used_and_none_is_created(cli, broker, topic):

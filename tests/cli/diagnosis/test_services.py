@@ -70,13 +70,17 @@ def test_an_address_that_is_no_url_is_refused_before_any_check(cli, url):
     assert ("", True) == (done.out, "--console is not of the form" in done.err)
 
 
-def test_a_backup_that_makes_no_point_is_a_warning(cli, tmp_path):
-    (tmp_path / "file").touch()
-    options = {"kbroker.bucket.url": f"file://{tmp_path}/file/bucket", "kbroker.bucket.interval.ms": 1000}
+def test_a_bucket_that_refuses_backups_fails_until_a_backup_succeeds(cli, tmp_path):
+    options = {"kbroker.bucket.url": f"file://{tmp_path}/volume/bucket"}
 
     with Broker(options) as own:
-        status, _, cure = eventually(
-            lambda: checks(cli("doctor", "-b", own.bootstrap_servers)).get("backup"), "the warning"
-        )
+        at = "-b", own.bootstrap_servers
+        cli("backup", "now", *at, code=1)
+        status, detail, cure = checks(cli("doctor", *at, code=1))["backup"]
+        assert ("failed", True, True) == (status, "volume" in detail, "kbroker doctor --bucket" in cure)
+        cli("cluster", "status", *at, code=0)
 
-    assert ("warning", True) == (status, "kbroker doctor --bucket" in cure)
+        (tmp_path / "volume").mkdir()
+        cli("backup", "now", *at, code=0)
+
+        assert "backup" not in checks(cli("doctor", *at, code=0))

@@ -15,7 +15,9 @@ from kbroker.client.errors import Disconnected
 from kbroker.client.producing.transactional_producer import TransactionalProducer
 from kbroker.client.resending import receipts, run
 from kbroker.client.search import browsing
+from kbroker.config.options import ResourceType
 from kbroker.protocol import dead_letter_headers as names
+from kbroker.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
 from kbroker.protocol.records import build_batch, record
 from kbroker.testing import Broker
@@ -26,7 +28,7 @@ from tests.support.failing_requests import How, each_failure
 from tests.support.mirrors import begin, start_share_group, transactional
 from tests.support.odd_batches import store_with_binary_header_name, stored_bytes
 from tests.support.peers import free_ports
-from tests.support.raw_client import error_codes, produce_request
+from tests.support.raw_client import RawClient, address_of, error_codes, produce_request
 from tests.support.raw_share import TAKES_LETTERS, configure, letters_to
 from tests.support.waiting import LIMIT_S
 
@@ -60,6 +62,21 @@ def resend(cli):
         return {row["outcome"]: row["jobs"] for row in told["outcomes"]}
 
     return resend
+
+
+def test_the_receipt_topic_follows_the_cluster(broker, queue, resend):
+    queue.fail(b"a")
+
+    resend(queue, "--execute")
+
+    asked = DescribeConfigsResource(
+        resource_type=ResourceType.TOPIC, resource_name=receipts.topic_of(queue.name)
+    )
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        [result] = client.ask(
+            DescribeConfigsRequest(resources=[asked], include_follows_cluster=True), 4
+        ).results
+    assert result.follows_cluster
 
 
 def test_jobs_come_again_with_key_headers_and_partition_and_a_second_run_sends_none(queue_of, cli, resend):
@@ -394,7 +411,7 @@ def test_the_group_gets_each_job_once_whichever_request_fails(broker, cli, resen
             told = re.search(r"sent (\d) jobs?(?: before stopping, and perhaps (\d) more)?", done.err)
             surely, perhaps = map(int, told.groups("0")) if told else (0, 0)
             assert sent in (surely, surely + perhaps)
-            assert (0, 3) == (done.code, sent) or (1, True) == (done.code, bool(failure.request))
+            assert (0, 3) == (done.code, sent) or (1, True) == (done.code, failure.may_end_command)
             assert 3 == sum(resend(queue, "--execute").values())
             assert twice == queue.contents(level)
         for topic in queue.name, queue.letters, receipts.topic_of(queue.name):

@@ -17,6 +17,7 @@ from kbroker.cli.group import running_reset
 from kbroker.client.connection import Connection
 from kbroker.client.errors import Disconnected, GivenUp
 from kbroker.client.progress import reset_outcomes, running_resets
+from kbroker.protocol.messages import OWN_KEYS_FROM
 from kbroker.protocol.messages import consumer_protocol as m
 from kbroker.protocol.messages.own import ResetAction, ResetRunningGroupRequest, ResetState
 from kbroker.testing import Broker
@@ -222,16 +223,27 @@ def test_a_running_group_cannot_be_shifted(cli, broker, start):
     assert {0: 2, 1: 5} == offsets_of(broker, application)
 
 
-def test_a_coordinator_without_the_api_refuses_and_the_flag_is_not_proposed(start, reset, monkeypatch):
+@pytest.mark.parametrize(
+    "keys_from, advice",
+    [
+        (OWN_KEYS_FROM, "Stop its consumers first"),
+        (
+            ResetRunningGroupRequest.API_KEY,
+            "Finish the upgrade of the brokers, or stop the group's consumers first",
+        ),
+    ],
+    ids=["Apache Kafka", "older kbroker"],
+)
+def test_a_coordinator_without_the_api_refuses_and_the_flag_is_not_proposed(
+    keys_from, advice, start, reset, monkeypatch
+):
     application, offers = start({0: 2, 1: 5}), Connection.offers
-    monkeypatch.setattr(
-        Connection, "offers", lambda self, api: api is not ResetRunningGroupRequest and offers(self, api)
-    )
-    refusal = f"Error: group {application.name} has a member (Stable). Stop its consumers first"
-    reason = "because this broker cannot reset a running group"
+    monkeypatch.setattr(Connection, "offers", lambda self, api: api.API_KEY < keys_from and offers(self, api))
+    refusal = f"Error: group {application.name} has a member (Stable). Stop its consumers first\n"
 
-    assert f"{refusal}\n" == reset(application, 3, "--execute", code=1).err
-    assert f"{refusal}, {reason}\n" == reset(application, 3, "--execute", "--running", code=1).err
+    assert refusal == reset(application, 3, "--execute", code=1).err
+    refused = reset(application, 3, "--execute", "--running", code=1)
+    assert refused.err.endswith(f"cannot reset a running group. {advice}\n")
 
 
 def test_share_and_streams_groups_are_refused_and_the_flag_is_not_proposed(cli, broker):
@@ -389,17 +401,17 @@ def test_the_command_does_not_wait_for_a_topic_that_no_member_reads(cli, start, 
 
 
 def test_a_lost_response_does_not_start_the_reset_twice(start, reset, monkeypatch):
-    application, ask, starts = start({0: 5, 1: 5}), running_resets.ask_coordinator, []
+    application, ask, starts = start({0: 5, 1: 5}), Connection.ask, []
 
-    async def lose_first_start(cluster, request):
-        response = await ask(cluster, request)
-        if request.action == ResetAction.START:
+    async def lose_first_start(connection, request, **options):
+        response = await ask(connection, request, **options)
+        if isinstance(request, ResetRunningGroupRequest) and request.action == ResetAction.START:
             starts.append(request.reset_id)
             if len(starts) == 1:
                 raise Disconnected("the connection was closed")
         return response
 
-    monkeypatch.setattr(running_resets, "ask_coordinator", lose_first_start)
+    monkeypatch.setattr(Connection, "ask", lose_first_start)
 
     reset(application, 3, "--running", "--execute")
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from kbroker.bucket import layout
 from kbroker.bucket.store import BucketRefused
 from kbroker.cli import buckets
-from kbroker.cli.restore import copying, origin, target
+from kbroker.cli.restore import origin, saved_topic, sending, target
 from kbroker.client.producing.topic_writer import TopicWriter
 from kbroker.cluster import commands as c
 from kbroker.cluster import restored_state
@@ -401,7 +401,7 @@ def test_a_topic_with_records_is_refused_and_both_printed_ways_bring_the_deleted
     successor = broker.call(lambda node: node.cluster.state.topics["t"].id)
     backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", successor.int)))
     assert ["restore"] == [words[1] for words in commands_in(restore(code=1))], "the broker has no bucket"
-    monkeypatch.setattr(target, "backup_url", AsyncMock(return_value=URL))
+    monkeypatch.setattr(saved_topic, "backup_url", AsyncMock(return_value=URL))
 
     beside, _saving, copy, deletion, in_place = commands_in(restore(code=1))  # the point above has saved it
 
@@ -463,13 +463,13 @@ def test_a_record_that_arrives_in_an_empty_topic_after_its_check_is_not_overwrit
 ):
     backup.point(backup.entry(batch_at(0, 3)))
     broker.create_topic("t")
-    delete_if_empty = target._delete_if_empty
+    delete = target._delete
 
     async def produce_first(*arguments):
         broker.produce("t", "0")
-        await delete_if_empty(*arguments)
+        await delete(*arguments)
 
-    monkeypatch.setattr(target, "_delete_if_empty", produce_first)
+    monkeypatch.setattr(target, "_delete", produce_first)
 
     assert "the topic t has been written to" in restore(code=1).err
 
@@ -494,6 +494,29 @@ def test_a_topics_own_retention_is_not_replaced_by_a_default_of_its_brokers(brok
     restore()
 
     assert NEVER_DELETED == overrides(broker)
+
+
+@pytest.mark.parametrize(
+    "replicas, followed, options, follows",
+    [
+        ((0, 1, 2), False, [], True),
+        ((0,), True, [], True),
+        ((0,), False, [], False),
+        ((0, 1, 2), True, ["--replication-factor", 1], False),
+    ],
+)
+def test_a_restored_topic_follows_the_cluster_unless_a_user_chose_its_replication_factor(
+    broker, backup, restore, replicas, followed, options, follows
+):
+    topic = backup.scene.state.topics["t"]
+    topic.follows_cluster = followed
+    for partition in topic.partitions:
+        partition.replicas = partition.isr = replicas
+    backup.point(backup.entry(batch_at(0)))
+
+    restore(*options)
+
+    assert follows == broker.call(lambda node: node.cluster.state.topics["t"].follows_cluster)
 
 
 def test_a_requested_replication_factor_is_not_reduced(broker, backup, restore):
@@ -563,7 +586,7 @@ def test_a_restore_that_fails_at_any_request_opens_nothing_incomplete_and_is_fin
             (starts.get(name), overrides(broker, name), epochs),
         )
 
-    monkeypatch.setattr("kbroker.cli.restore.copying.JOINED_BYTES_MAX", 0)  # a request for each extent
+    monkeypatch.setattr("kbroker.cli.restore.sending.JOINED_BYTES_MAX", 0)  # a request for each extent
     backup.topic_defaults = restored_state.topic_defaults(Settings({"log.retention.bytes": "123456789"}))
     start = share_records.snapshot_record(ShareKey("workers", TOPIC_ID.bytes, 0), StoredState(0, 0, 1, []), 1)
     backup.point(
@@ -587,7 +610,7 @@ def test_a_restore_that_fails_at_any_request_opens_nothing_incomplete_and_is_fin
         if done.code:
             left = overrides(broker, name) if name in broker.topics() else None
             is_closed = RESTORE_SOURCE in (left or {})
-            assert (1, "", True) == (done.code, done.out, bool(failure.request))
+            assert (1, "", True) == (done.code, done.out, failure.may_end_command)
             assert is_closed or left in (None, {"segment.ms": "54321"})
             assert is_closed or "closed to clients" not in done.err
             done = restore("--as", name, "--offsets")
@@ -762,12 +785,12 @@ def test_leader_epochs_go_on_above_those_of_the_topic_whose_name_is_taken(broker
 
 
 def test_an_extent_is_not_added_to_a_request_that_was_sent(broker, backup, restore, monkeypatch):
-    async def send_at_once(self, *arguments, send_soon=copying.Copying._send_soon):
+    async def send_at_once(self, *arguments, send_soon=sending.Sending.send_soon):
         await send_soon(self, *arguments)
         await self._until_oldest_ends()
 
     backup.point(backup.entry(*map(batch_at, range(3))))
-    monkeypatch.setattr(copying.Copying, "_send_soon", send_at_once)
+    monkeypatch.setattr(sending.Sending, "send_soon", send_at_once)
 
     restore()
 
@@ -786,7 +809,7 @@ def test_all_partitions_are_restored_beyond_the_limit_of_requests_and_after_a_wa
     refused, id = set(), backup.create("t", 2, 5)
     pieces = batch_at(0), in_transaction(1, 1)
     backup.point(*(backup.entry(*pieces, topic_id=id, partition=at) for at in range(5)))
-    monkeypatch.setattr(copying, "SENDING_REQUESTS_MAX", 2)
+    monkeypatch.setattr(sending, "SENDING_REQUESTS_MAX", 2)
     monkeypatch.setattr(TopicWriter, "send", refuse_once)
 
     assert "waiting: the disk is full" in restore().err
@@ -821,6 +844,15 @@ def test_newer_records_in_a_point_that_is_partial_for_the_topic_leave_the_choice
     restore("--point", "1", "--as", "first")
     assert "--allow-partial" in restore("--at", "2027-01-15T09:00:00Z", "--as", "timed").err
     assert [[0, 1, 2], [0], [0]] == [offsets(broker, topic=each) for each in ("t", "first", "timed")]
+
+
+def test_newer_records_count_although_an_earlier_partial_point_has_none(broker, backup, restore):
+    backup.point(backup.entry(batch_at(0)))
+    for records in batch_at(0), batch_at(0, 3):
+        backup.point(backup.entry(records), backup.entry(partition=1, lack=AWAY), flaw="some lack records")
+
+    assert "--allow-partial" in restore(code=1).err
+    assert [] == broker.topics()
 
 
 @pytest.mark.parametrize("lack, is_consistent, code", [("", True, 0), (AWAY, True, 1), ("", False, 1)])
@@ -878,7 +910,7 @@ def test_leader_epochs_go_on_above_those_of_later_points_also_after_an_interrupt
 def test_the_printed_commands_work_for_a_name_that_looks_like_an_option(
     cli, broker, backup, restore, monkeypatch
 ):
-    monkeypatch.setattr(target, "backup_url", AsyncMock(return_value=URL))
+    monkeypatch.setattr(saved_topic, "backup_url", AsyncMock(return_value=URL))
     backup.point(backup.entry(batch_at(0)))
     resume = restore("--as", "-pay", "--suspend-retention").out.partition("suspended until: kbroker ")[2]
     cli(*shlex.split(resume))
@@ -977,6 +1009,7 @@ class TestWithAcls:
         ):
             denied = restored(code=1)
             assert f"the user does not have {lacking}" in denied.err
+            assert ("cluster" in lacking) == ("Ask an administrator to run the restore" in denied.err)
             assert (empty, {}) == (topic_id(), overrides(broker))
             for grant in commands_in(denied):
                 as_administrator(grant)
@@ -990,7 +1023,7 @@ class TestWithAcls:
     def test_a_denied_restore_creates_nothing_and_an_allowed_one_is_audited_by_partition(
         self, cli, as_administrator, broker, backup, restore, monkeypatch, tmp_path
     ):
-        monkeypatch.setattr("kbroker.cli.restore.copying.JOINED_BYTES_MAX", 0)  # a request for each extent
+        monkeypatch.setattr("kbroker.cli.restore.sending.JOINED_BYTES_MAX", 0)  # a request for each extent
         monkeypatch.setenv("KBROKER_PASSWORD", PASSWORD)
         backup.point(backup.entry(*map(batch_at, range(5))), backup.entry(partition=1, start=10, end=10))
         cli("acl", "allow", "anne", "alter,create", "--cluster", "--sasl-user", "admin")

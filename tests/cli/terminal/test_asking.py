@@ -117,6 +117,7 @@ def test_a_question_names_its_cluster_before_the_answer(process, broker, topic, 
 
     with asked(process, "topic", "delete", topic, "--command-config", file) as (_, _, screen):
         assert [
+            f"warning: the deletion of topic {topic} is final, because the broker config kbroker.trash.keep.ms is 0",
             f"cluster {servers} (from KBROKER_BOOTSTRAP): delete {topic} and all records in it? [y/N]: ",
         ] == screen.splitlines()
 
@@ -126,7 +127,7 @@ def test_a_question_names_the_file_that_the_flag_overrides(process, broker, topi
     file.write_text(f"bootstrap.servers={nobody}\n")
 
     with asked(process, "topic", "delete", topic, "--command-config", file, "-b", servers) as (_, _, screen):
-        assert screen.startswith(f"cluster {servers} (-b overrides {file}): delete {topic} ")
+        assert screen.splitlines()[-1].startswith(f"cluster {servers} (-b overrides {file}): delete {topic} ")
 
 
 @pytest.mark.parametrize(

@@ -38,6 +38,8 @@ group reset-offsets NAME --to earliest
 * group delete NAME --yes
 * topic delete NAME --yes
 group delete-offsets NAME-FORM --topic jobs
+* group delete NAME-FORM --yes
+* trash list
 * transaction list
 * transaction describe NAME
 transaction find-hanging
@@ -92,7 +94,7 @@ def bucket(tmp_path_factory):
 @pytest.fixture(scope="module")
 def broker(bucket):
     options = {"super.users": "User:ANONYMOUS", "kbroker.audit.log": "off", "kbroker.bucket.url": bucket}
-    with Broker(AUTHORIZER | options, num_partitions=1) as running:
+    with Broker(AUTHORIZER | options, num_partitions=1, kbroker_trash_keep_ms=3_600_000) as running:
         yield running
 
 

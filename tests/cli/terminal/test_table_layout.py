@@ -163,12 +163,17 @@ def test_every_table_fits_80_columns(cli, screen, monkeypatch, tmp_path, length)
     (tmp_path / "password").write_text(PASSWORD)
     (tmp_path / "note.avsc").write_text('"string"')
     with (
-        Broker(AUTHORIZER | {"super.users": "User:ANONYMOUS", "broker.rack": name}) as broker,
+        Broker(
+            AUTHORIZER | {"super.users": "User:ANONYMOUS", "broker.rack": name},
+            kbroker_trash_keep_ms=3_600_000,
+        ) as broker,
         SchemaRegistry(broker) as registry,
     ):
         monkeypatch.setenv("KBROKER_SCHEMA_REGISTRY", registry.url)
         monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
         broker.create_topic(name, 2, {"retention.ms": 86_400_000})
+        broker.create_topic(f"old-{name}")
+        broker.delete_topic(f"old-{name}")
         leave_hanging(broker, name, producer_id=4242)
         common = {"bootstrap.servers": broker.bootstrap_servers, "client.id": name, "log_level": 0}
         producer = Producer(common | {"transactional.id": name, "transaction.timeout.ms": 900_000})
@@ -223,6 +228,7 @@ SET_UP = [
     "certs broker kafka-0.kafka-headless.production.svc.cluster.local,10.0.0.7",
 ]
 TABLES = [
+    "trash list",
     "topic list",
     "topic describe NAME --all-configs",
     "topic rates --interval 1",

@@ -4,12 +4,11 @@ import re
 
 import pytest
 
-from kbroker.client.admin import topics_and_configs
 from kbroker.client.connection import Connection
 from kbroker.config import groups as group_config
 from kbroker.protocol.messages import consumer_protocol as m
-from kbroker.protocol.messages.own import DescribeHistoryRequest
-from kbroker.testing import Broker
+from kbroker.protocol.messages.own import DescribeHistoryRequest, ResetRunningGroupRequest
+from kbroker.testing import FaultyBroker
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_groups import commit, committed, join
 from tests.support.waiting import eventually
@@ -24,7 +23,7 @@ ASSIGNMENT = m.write(
 
 @pytest.fixture
 def broker():
-    with Broker(offsets_topic_num_partitions=2) as running:
+    with FaultyBroker(offsets_topic_num_partitions=2) as running:
         running.create_topic("orders", 1)
         running.create_topic("other", 1)
         yield running
@@ -92,25 +91,35 @@ def test_all_readers_are_named_if_the_broker_is_not_kbroker(cli, raw, monkeypatc
     assert {"running": "it has a coordinator that is not kbroker"} == warned(done)
 
 
-@pytest.mark.parametrize(
-    "doc", ["Default replication factor for new topics.", "Replicas of a new topic's partitions."]
-)
-def test_readers_are_named_if_their_coordinator_is_older_than_0_25(cli, raw, monkeypatch, doc):
+def test_readers_are_named_if_their_coordinator_is_older_than_0_25(cli, raw, monkeypatch):
     reader(raw, "running")
     commit(raw, "elsewhere", {("other", 0): 0})
-    describe = topics_and_configs.describe_configs
-
-    async def describe_as_old_broker(*arguments):
-        configs = await describe(*arguments)
-        for each in configs:
-            if each.name == "default.replication.factor":
-                each.documentation = doc
-        return configs
-
-    monkeypatch.setattr(topics_and_configs, "describe_configs", describe_as_old_broker)
+    offers = Connection.offers
+    monkeypatch.setattr(
+        Connection, "offers", lambda self, kind: kind is not ResetRunningGroupRequest and offers(self, kind)
+    )
 
     done = cli("topic", "alter", "orders", "--partitions", 2)
 
-    assert "Group running may skip" in done.err
+    assert {"running": "it has a coordinator that runs kbroker before 0"} == warned(done)
     assert "runs kbroker before 0.25" in done.err
-    assert "elsewhere" not in done.err
+
+
+@pytest.mark.parametrize(
+    ("api", "error", "scope", "named"),
+    [
+        ("OffsetFetch", "GROUP_AUTHORIZATION_FAILED", {"group": "hidden"}, "manual"),
+        ("OffsetFetch", "COORDINATOR_LOAD_IN_PROGRESS", {"group": "hidden"}, "manual"),
+        ("ListGroups", "UNKNOWN_SERVER_ERROR", {}, None),
+    ],
+)
+def test_a_warning_says_if_some_groups_could_not_be_checked(cli, broker, raw, api, error, scope, named):
+    for group in ("manual", "hidden"):
+        commit(raw, group, {FIRST: 0})
+    assert "could not be checked" not in cli("topic", "alter", "orders", "--partitions", 2).err
+    broker.error(api, error, times=None, **scope)
+
+    done = cli("topic", "alter", "orders", "--partitions", 3)
+
+    assert "warning: Some groups could not be checked, and may skip" in done.err
+    assert named == next(iter(warned(done)), None)

@@ -7,7 +7,7 @@ import pytest
 
 def test_a_topic_is_created_described_grown_and_deleted(cli):
     assert (
-        "created fresh with 2 partitions\n"
+        "created fresh with 2 partitions and 1 replica\n"
         == cli("topic", "create", "fresh", "-p", 2, "-c", "retention.ms=5000").out
     )
     assert ["fresh", "2", "1"] in cli("topic", "list").rows
@@ -58,7 +58,7 @@ def test_deleting_tells_of_each_what_became_of_it(cli, topic, on_cluster):
     done = cli("topic", "delete", topic, "never-was", code=1)
 
     assert f"deleted {topic}\n" == done.out
-    assert done.err.startswith("Error: never-was: ")
+    assert done.err.splitlines()[1].startswith("Error: never-was: ")
     assert done.err.endswith(on_cluster)
     assert {"deleted": []} == cli("topic", "delete", "never-was", "--if-exists", "-o", "json").json
 
@@ -134,7 +134,7 @@ def test_several_topics_are_created_at_once_and_a_refused_one_does_not_stop_the_
     made = cli("topic", "create", "several-a", "several-b", "-p", 2)
     again = cli("topic", "create", "several-b", "several-c", "-o", "json", code=1)
 
-    assert "created several-a with 2 partitions\ncreated several-b with 2 partitions\n" == made.out
+    assert "".join(f"created several-{each} with 2 partitions and 1 replica\n" for each in "ab") == made.out
     assert ["several-c"] == [each["topic"] for each in again.json["topics"]]
     assert again.err.startswith("Error: several-b: ")
     assert {"several-a", "several-b", "several-c"} <= set(broker.topics())

@@ -5,8 +5,9 @@ from collections import Counter
 import pytest
 
 from kbroker.client.admin.replicas import plan
+from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
-from kbroker.testing import Cluster
+from kbroker.testing import Broker, Cluster
 
 
 def topic_of(count, replicas, in_sync):
@@ -51,3 +52,34 @@ def test_topics_gain_and_lose_replicas_with_their_records(cli, monkeypatch):
         monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster[cluster.controller()].bootstrap_servers)
         assert [["a", "3", "1"], ["b", "3", "3"]] == cli("topic", "list").rows
         assert "kept\n" == cli("consume", "a", "--stop-at-end").out
+
+
+@pytest.mark.slow
+def test_the_factor_that_a_topic_already_has_can_be_specified(cli, monkeypatch):
+    with Broker() as broker:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
+        assert 1 == cli("topic", "create", "a", "--output", "json").json["replication_factor"]
+        cli("topic", "create", "b")
+
+        cli("topic", "alter", "a", "-r", 1)
+
+        topics = broker.call(lambda node: dict(node.cluster.state.topics))
+        assert [False, True] == [topics[name].follows_cluster for name in "ab"]
+
+
+@pytest.mark.slow
+def test_a_factor_that_the_controller_would_undo_is_refused_for_an_internal_topic(cli, monkeypatch):
+    option = "offsets.topic.replication.factor"
+    with Cluster(3, {option: 2, "offsets.topic.num.partitions": 1}) as cluster:
+        monkeypatch.setenv("KBROKER_BOOTSTRAP", cluster[cluster.controller()].bootstrap_servers)
+        assert "created t with 1 partition and 3 replicas\n" == cli("topic", "create", "t", "-p", 1).out
+        cli("group", "reset-offsets", "g", "--topic", "t", "--to", "end", "--execute")
+
+        def alter(factor, code=0):
+            return " ".join(cli("topic", "alter", GROUPS_TOPIC, "-r", factor, code=code).err.split())
+
+        assert "to 3 replicas again" in alter(2, code=1)
+        assert f"Set {option}=1" in alter(1, code=1)
+        cli("config", "set", "broker", 2, "cordoned.log.dirs=*")
+        assert "to 2 replicas again" in alter(1, code=1)
+        alter(2)

@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+FINAL = "warning: the deletion is final, because the broker config kbroker.trash.keep.ms is 0\n"
+
 
 @pytest.fixture
 def filled(cli, topic):
@@ -80,7 +82,7 @@ def test_a_deletion_says_what_it_frees_or_which_deletion_would_free_space(cli, b
     delete = "topic", "delete-records", topic, "-p", 0, "--before"
 
     assert (
-        "this would free no space. Only entire segments are removed. "
+        f"{FINAL}this would free no space. Only entire segments are removed. "
         "The smallest deletion that removes a segment is -p 0 --before 3, which frees 1.7 MiB "
         "and deletes about 1 more record\n"
     ) == cli(*delete, 2, "--dry-run").err
@@ -95,6 +97,6 @@ def test_a_deletion_in_small_partitions_says_why_it_frees_nothing(cli, filled, o
     said = cli("topic", "delete-records", filled, "--before", "end").err
 
     assert (
-        f"this frees no space. Only entire segments are removed, and the last segment is kept if it is small\n{on_cluster}"
-        == said
+        f"{FINAL}this frees no space. Only entire segments are removed, and the last segment is kept if it is small\n"
+        f"{on_cluster}" == said
     )

@@ -22,7 +22,7 @@ from kbroker.mirror.topics import Topic
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.registry.topic import SchemaTopic
 from kbroker.server.quotas.limits import FETCH, Quotas
-from kbroker.testing import external
+from kbroker.testing import external, operations, remote_broker
 from tests.support.inside import Broker
 from tests.support.mirrors import run
 from tests.support.raw_client import address_of
@@ -75,7 +75,10 @@ def slow(monkeypatch):
     monkeypatch.setattr(log_reader, "REMOTE_SECONDS_MAX", 0.1)
     monkeypatch.setattr(target, "REMOTE_SECONDS_MAX", 0)
     monkeypatch.setattr(side, "REMOTE_WAIT_MS", 1)
-    monkeypatch.setattr(external, "RESPONSE_SECONDS_MAX", 3)
+    monkeypatch.setattr(
+        remote_broker, "can_start", lambda: False
+    )  # runs the fixtures' client in this process
+    monkeypatch.setattr(operations, "REMOTE_SECONDS_MAX", 0.1)
 
 
 async def consume(cluster, topic):
@@ -108,7 +111,7 @@ async def registry(cluster, topic):
 
 async def restore(cluster, topic):
     batch = RecordBatch(memoryview(build_batch([record(b"value", key=b"0")])))
-    return await target._has_batch(cluster, TopicWriter(topic, UUID(int=0), 1, ""), 0, batch)
+    return await target.has_batch(cluster, TopicWriter(topic, UUID(int=0), 1, ""), 0, batch)
 
 
 async def external_broker(cluster, topic):
@@ -125,7 +128,7 @@ EXPECTED = {
     mirror: ("THROTTLING_QUOTA_EXCEEDED", "Outcome.OUT_OF_RANGE", "slow-0 returned no records at offset 0"),
     registry: ("[]", "the topic deleted cannot be read: the partition has no record", "[]"),
     restore: ("True", "False", "slow may already be restored"),
-    external_broker: ("[0, 1]", "[1]", "offset 0 of slow-0 has not arrived"),
+    external_broker: ("[0, 1]", "[1]", "offset 0 of slow-0 is tiered, and has not arrived"),
 }
 
 

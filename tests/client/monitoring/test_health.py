@@ -8,7 +8,7 @@ from kbroker.client.connection import Address
 from kbroker.client.monitoring.health import Health
 from kbroker.protocol.messages.cluster import OngoingPartitionReassignment
 from kbroker.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
-from kbroker.protocol.messages.own import Refusal, Saturation
+from kbroker.protocol.messages.own import DescribeBackupResponse, Refusal, Saturation
 
 MAJORITY, ALL_THREE = MinInSync(2), MinInSync(3, is_set=True)
 
@@ -87,3 +87,33 @@ def test_a_saturated_disk_names_its_waiting_leaders_in_one_list():
     [disk] = health([0], [0], saturations={0: Saturation(producers=2, leaders=[1, 2])}).saturated_disks
 
     assert disk.reason.startswith("it is delaying 2 producer connections and the records from leaders 1, 2. ")
+
+
+@pytest.mark.parametrize(
+    "urls, facts, of_controller, finding",
+    [
+        ("aaaa", {}, {}, None),
+        ("aa", {}, {}, None),  # brokers 2 and 3 have nothing to back up
+        ("aaaa", {}, {"problem": "a backup is in progress"}, ("warning", "a backup is in progress")),
+        ("aaaa", {}, {"problem": "a backup is in progress", "failure": "denied"}, ("failed", "denied")),
+        ("aaab", {}, {}, ("failed", "broker 3 has b")),
+        ("a", {}, {}, ("failed", "have no bucket (1)")),
+        ("a", {"silent": {1}}, {}, None),
+        (" aaa", {}, {}, ("failed", "have no bucket (0)")),
+        ("", {}, {}, None),
+    ],
+)
+def test_the_doctor_fails_only_if_no_backup_can_succeed(urls, facts, of_controller, finding):
+    """`urls` has one letter for each broker. Broker 0 is the controller, and broker 1 leads the partition."""
+    urls = {id: url for id, url in enumerate(urls) if url != " "}
+    backups = [
+        DescribeBackupResponse(
+            url=url, cluster_url="a", is_controller=not id, **({} if id else of_controller)
+        )
+        for id, url in urls.items()
+    ]
+
+    findings = check_health(health([1], [1], controller=0, backups=backups, bucket_urls=urls, **facts))
+
+    found = [(each.status, finding[1] in each.detail) for each in findings if each.check == "backup"]
+    assert ([(finding[0], True)] if finding else []) == found

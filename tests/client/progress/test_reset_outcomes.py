@@ -6,9 +6,11 @@ from types import SimpleNamespace
 import pytest
 
 from kbroker.client.admin.positions import END
-from kbroker.client.errors import ClientError, Disconnected
+from kbroker.client.cluster import Cluster
+from kbroker.client.errors import ApiMissing, ClientError, Disconnected
 from kbroker.client.progress import reset_outcomes, running_resets
 from kbroker.client.progress.reset_outcomes import Move, Started, outcome_of
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import own
 from kbroker.protocol.messages.own import ResetState
 
@@ -19,26 +21,32 @@ HOLDER = own.ResetMember(member_id="a")
 VERIFIED = {"is_fetched": True, "first_commit": NEW + 1}
 
 
-class Coordinator:
-    """Stands for the cluster, and gives the `responses` in turn. `offsets` are the group's committed offsets."""
+class Coordinator(Cluster):
+    """A client that is its own connection to the coordinator, and gives the `responses` in turn.
+
+    None stands for a coordinator without the API. `offsets` are the group's committed offsets.
+    """
 
     def __init__(self):
+        super().__init__([])
         self.responses, self.requests, self.offsets = [], [], {GOOD: NEW}
         self.started = Started("g", "00", dict.fromkeys([GOOD, TESTED], Move(OLD, NEW)))
 
-    async def retry(self, attempt):
-        try:
-            return await attempt()
-        except Disconnected:
-            return await attempt()
+    async def coordinator(self, group, *, patient=False):
+        return self
+
+    def offers(self, api):
+        return False
 
     async def metadata(self, topics):
         pass
 
-    async def ask(self, request):
+    async def ask(self, request, **options):
         self.requests.append(request)
         if isinstance(response := self.responses.pop(0), Exception):
             raise response
+        if response is None:
+            raise ApiMissing("the API is not supported")
         return response
 
     async def committed(self, group, tps):
@@ -57,8 +65,6 @@ def coordinator(monkeypatch):
     async def no_transactions(*_):
         return set()
 
-    for module in reset_outcomes, running_resets:
-        monkeypatch.setattr(module, "ask_coordinator", Coordinator.ask)
     monkeypatch.setattr(reset_outcomes, "committed", Coordinator.committed)
     monkeypatch.setattr(reset_outcomes, "describe_group", describe_group)
     monkeypatch.setattr(reset_outcomes, "pending_in_transactions", no_transactions)
@@ -97,6 +103,15 @@ def test_a_reset_is_verified_only_when_every_partition_is_settled_and_verified(
 
     assert (is_final, result) == (outcome.is_final, outcome.partitions[TESTED].result)
     assert [fields == VERIFIED] * 2 == [outcome.is_verified, "was reset" in outcome.summary]
+
+
+def test_a_partition_without_a_holder_is_waited_for_while_the_group_rebalances(coordinator, monkeypatch):
+    async def rebalancing(*_):
+        return SimpleNamespace(members=[], group_state="PreparingRebalance")
+
+    monkeypatch.setattr(reset_outcomes, "describe_group", rebalancing)
+
+    assert not coordinator.poll(written(holder=None)).is_final
 
 
 @pytest.mark.parametrize("before", [[], [written()]], ids=["the write", "the last fetch"])
@@ -208,3 +223,17 @@ def test_a_start_claims_only_the_partitions_that_are_still_without_records(coord
         asyncio.run(running_resets.start_running_reset(coordinator, "g", {GOOD: OLD}, {GOOD: NEW}))
 
     assert uncommitted[1:] == coordinator.requests[-1].never_written
+
+
+@pytest.mark.parametrize(
+    ("refusal", "words"),
+    [
+        (None, "cannot reset a running group"),
+        (response("", error_code=ErrorCode.GROUP_AUTHORIZATION_FAILED), "GROUP_AUTHORIZATION_FAILED"),
+    ],
+)
+def test_a_start_fails_if_the_coordinator_rejects_it_after_the_validation(coordinator, refusal, words):
+    coordinator.responses = [response(ResetState.READY), refusal]
+
+    with pytest.raises((ClientError, KafkaError), match=words):
+        asyncio.run(running_resets.start_running_reset(coordinator, "g", {}, {GOOD: NEW}))

@@ -378,7 +378,8 @@ def test_an_internal_topic_takes_a_cordoned_broker_only_if_it_needs_it():
     stage.restart(2, cordoned=True)
 
     placed = [
-        place_in(stage.state, partitions=1, replication_factor=n, start=0, internal=True) for n in (2, 3)
+        place_in(stage.state, partitions=1, replication_factor=n, start=0, may_use_cordoned=True)
+        for n in (2, 3)
     ]
 
     assert [{0, 1}, {0, 1, 2}] == [set(replicas) for [replicas] in placed]

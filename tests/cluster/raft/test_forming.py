@@ -80,6 +80,18 @@ def test_partitions_without_a_log_keep_an_empty_cluster_from_forming():
     assert [] == group.disks[0].list(FOLDER)
 
 
+def test_a_broker_with_partitions_and_no_log_waits_for_the_log_of_one_that_ran_alone():
+    group = Group()
+    group.run_alone(2, "old")
+    group.start(1, 2).start(0, may_form=False).cut(1, 2)
+
+    group.run(2)
+
+    assert (None, None) == (group.processes[0].refused, group.processes[0].joined)
+    group.heal()
+    assert ["old"] == group.converge()
+
+
 def test_a_broker_that_ran_alone_leads_first_and_the_others_get_its_topics():
     group = Group()
     group.run_alone(2, "old")

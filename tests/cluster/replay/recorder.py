@@ -20,7 +20,7 @@ import kbroker
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.archive import Archive, ObjectRef, Outcome, PointEnd, Seal, Trim
-from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState
 from kbroker.config.alter import APPEND, DELETE, SET, SUBTRACT, ConfigOp
 from kbroker.config.options import ResourceType
@@ -209,10 +209,26 @@ def topics(log: Log) -> Commands:
     topic, new_id = log.state.topics.get(name), UUID(int=len(log.entries))
     id, count = (topic.id, len(topic.partitions)) if topic else (new_id, 0)
     yield log.pick(
-        c.CreateTopics([c.NewTopic(name, new_id, [log.assignment()], log.pick({}, TIERED, MIRRORED))]),
+        c.CreateTopics(
+            [
+                c.NewTopic(
+                    name,
+                    new_id,
+                    [log.assignment()],
+                    log.pick({}, TIERED, MIRRORED),
+                    log.pick(None, True, False),
+                )
+            ]
+        ),
+        c.Reassign([c.NewReplicas(id, 0, log.assignment())]),
         c.AdoptTopics(0, [c.AdoptedTopic(name, new_id, [4], {"retention.ms": "5"})]),
         c.CreatePartitions([c.MorePartitions(id, log.sometimes_stale(count), [log.assignment()])]),
         c.DeleteTopics([id]),
+        c.DeleteTopics([id], time_ms=len(log.entries), keep_ms=log.pick(0, 1000, 1000)),
+        c.DeleteTopics(
+            [], purged=list(log.state.trashed)[:1], purged_records=[c.RecordPurge(id, (log.pick(3, 7),))]
+        ),
+        c.DeleteTopics([], purged_groups=[c.GroupPurge(log.pick(b"a", b"b") * 16, log.pick(3, 7))]),
         log.pick(c.EnableTransactions(), c.EnableShareGroups()),
     )
     yield c.AlterConfigs(
@@ -259,6 +275,14 @@ def backups(log: Log) -> Commands:
         c.NoteLostObjects(url, now, (c.Loss(*key, 0, now),)),
         c.EndBorrowing(url, log.state.former_urls[log.chance(0.3) :]),
         c.NoteLostPartitions([c.LostPartition(TOPIC_ID, 2, 2, url, backup.newest, log.chance(), now)]),
+        c.NoteOfflineLosses(
+            [
+                c.OfflineLoss(
+                    c.LostPartition(*key, 2, url, backup.newest, True, now), log.pick(None, UUID(int=9))
+                )
+            ]
+        ),
+        c.EndOfflineLosses([key]),
         log.pick(
             c.AcceptLoss([TOPIC_ID]), c.AlterConfigs([c.ConfigChange(ResourceType.TOPIC, TOPIC, [tiering])])
         ),
@@ -319,6 +343,53 @@ def overtaken_first_uses(log: Log) -> Commands:
         yield c.EnableShareGroups()
 
 
+def trash(log: Log) -> Commands:
+    """Delete topics that the trash keeps and topics that it does not keep, and purge topics, records and groups."""
+    yield from new_cluster(log, {})
+    kinds = {
+        GROUPS_TOPIC: {},
+        "marked": {"retention.ms": "5"},
+        "pinned": {},
+        "own-time": {"kbroker.trash.keep.ms": "5"},
+        "no-time": {"kbroker.trash.keep.ms": "0"},
+        "tiered": TIERED,
+        "mirrored": MIRRORED,
+        "replaced": {"kbroker.restore.source": "replaced"},
+        "late": {},
+    }
+    ids = {name: UUID(int=number) for number, name in enumerate(kinds, start=2)}
+    for name, configs in kinds.items():
+        yield c.CreateTopics([c.NewTopic(name, ids[name], [(0, 1), (1, 2)], configs, follows_cluster=True)])
+    yield c.CreateTopics([c.NewTopic(SCHEMAS_TOPIC, UUID(int=99), [(0,)], {}, follows_cluster=False)])
+    yield c.Reassign([c.NewReplicas(ids["pinned"], 0, (0, 1)), c.NewReplicas(TOPIC_ID, 0, (1, 2, 3))])
+    yield c.ReportReplicas(2, log.epoch_of(2), [c.ReplicaReport(TOPIC_ID, 1, c.Finding.DAMAGED, 0, 9)])
+    for starts in ((7, 3), (5, 4, 2, 1)):
+        yield c.DeleteTopics(
+            [], purged_records=[c.RecordPurge(id, starts) for id in (TOPIC_ID, ids["tiered"])]
+        )
+    yield c.DeleteTopics([ids["own-time"]], time_ms=1, keep_ms=0)
+    yield c.DeleteTopics([TOPIC_ID, *list(ids.values())[:-1]], time_ms=2, keep_ms=1000)
+    yield c.DeleteTopics([], purged=[TOPIC_ID], purged_records=[c.RecordPurge(ids["marked"], (1,))])
+    for digest, until_ms in ((b"a" * 16, 7), (b"b" * 16, 5), (b"a" * 16, 3)):
+        yield c.DeleteTopics([], purged_groups=[c.GroupPurge(digest, until_ms)])
+    yield log.registration(3, feature_level=features.STOP_NOTICE)
+    yield c.DeleteTopics([ids["late"]], time_ms=3, keep_ms=1000)
+
+
+def offline_losses(log: Log) -> Commands:
+    """Lose an only replica three times: its files return, the loss is accepted, and its topic is deleted."""
+    yield from new_cluster(log, {})
+    key = (TOPIC_ID, 2)
+    ends = (c.EndOfflineLosses([key]), c.AcceptLoss([TOPIC_ID]), c.DeleteTopics([TOPIC_ID], 1, 1000))
+    for number, end in enumerate(ends, start=1):
+        loss = c.LostPartition(*key, 2, URLS[0], number, True, number)
+        yield c.NoteOfflineLosses([c.OfflineLoss(loss, UUID(int=2) if number == 1 else None)])
+        yield log.registration(2, clean=False, lost=[key])
+        yield c.UnfenceBroker(2, log.epoch_of(2))
+        yield c.ElectLeaders([key], unclean=True)
+        yield end
+
+
 def record() -> dict[str, list[Entry]]:
     logs: dict[str, Log] = {}
 
@@ -339,7 +410,7 @@ def record() -> dict[str, list[Entry]]:
     draw("backups", backups)
     logs["restore"] = Log("restore")
     logs["restore"].extend(restore(logs["restore"], logs["backups"].state))
-    for script in (grown_groups_topic, outdated_brokers, overtaken_first_uses):
+    for script in (grown_groups_topic, outdated_brokers, overtaken_first_uses, trash, offline_losses):
         name = script.__name__.replace("_", "-")
         log = logs[name] = Log(name)
         for command in script(log):

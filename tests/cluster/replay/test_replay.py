@@ -2,7 +2,7 @@
 
 During a rolling upgrade, brokers of two releases apply the same metadata log. If they derive different states, they can
 disagree about a leader or an ACL without any error. `data/0.21.0.json.xz` was recorded with commit f79f9e67, and
-`data/0.24.1.json.xz` with d93a7c54.
+`data/0.24.1.json.xz` with d93a7c54. Each later recording was made just before the release of its version.
 """
 
 from fnmatch import fnmatchcase

@@ -19,7 +19,6 @@ from pathlib import Path
 from confluent_kafka import KafkaException, Producer
 
 from kbroker.protocol.record import Record
-from kbroker.testing.external import until
 from tests.faults.clusters import eventually
 from tests.faults.history import Event, Stored, violations
 from tests.faults.power_cuts import coordinated_clients
@@ -202,7 +201,7 @@ class Load:
         stored = {
             (partition, each.offset): _value_of(each)
             for partition in range(self._partitions[topic])
-            for each in until(partial(read, partition))
+            for each in read(partition)
         }
         read_before = [Event("read", *at, value) for at, value in self._read.get(topic, {}).items()]
         self._read[topic] = stored

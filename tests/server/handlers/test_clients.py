@@ -9,6 +9,7 @@ from kbroker.protocol.messages.fetch import FetchRequest, FetchResponse
 from kbroker.protocol.messages.groups import HeartbeatRequest
 from kbroker.protocol.messages.own import DescribeClientsRequest, DescribeClientsResponse
 from kbroker.server.apis import APIS, OWN_APIS
+from kbroker.server.call import MEMBERS_MAX
 from kbroker.server.handlers import clients
 from kbroker.server.recent_uses import USES_MAX, WINDOW_MINUTES
 from tests.support.in_memory_broker import InMemoryBroker
@@ -253,3 +254,12 @@ def test_version_0_lists_a_client_that_has_topics_and_a_quota(scene):
     [client] = scene.end(scene.begin(version=0), version=0).clients
 
     assert ("app", True) == (client.client_id, client.has_byte_limit)
+
+
+def test_a_connection_remembers_its_latest_group_members(scene):
+    wire, names = scene.connect("app"), [f"member-{number}" for number in range(MEMBERS_MAX + 1)]
+
+    for name in (*names, names[-1]):
+        scene.send(wire, HeartbeatRequest(group_id="g", member_id=name), 4)
+
+    assert [("g", name) for name in names[1:]] == wire.connection.context.members[::-1]

@@ -222,6 +222,23 @@ async def test_sync_from_v5_on_names_type_and_protocol(house, groups, missing):
     assert [] == groups.asked
 
 
+@pytest.mark.parametrize(
+    "error, sent",
+    [
+        (ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.REBALANCE_IN_PROGRESS),
+        (ErrorCode.NOT_COORDINATOR, ErrorCode.NOT_COORDINATOR),
+    ],
+)
+async def test_a_sync_is_told_to_rejoin_only_while_the_group_is_loading(house, groups, error, sent):
+    groups.response = SyncResult(error)
+
+    response = await house.ask(
+        handle_sync_group, SyncGroupRequest(group_id="group", generation_id=3, member_id="me"), version=3
+    )
+
+    assert sent == response.error_code
+
+
 # -- Heartbeat
 
 

@@ -9,6 +9,8 @@ from tests.sim.world.scheduler import require
 
 
 class History:
+    is_restored = False  # whether its batches are copies, whose markers no coordinator has written
+
     def __init__(self, name: str, *, compacted: bool) -> None:
         self.name = name
         self.records: list[Record] = []  # the index is the offset
@@ -74,7 +76,9 @@ class History:
         return offset in self._transactional
 
     def may_be_gone(self, record: Record) -> bool:
+        if record.offset < self.deleted_before:
+            return True
         if record.offset in self._transactional:
             return self.compacted
         superseded = self._last_offsets[record.key] > record.offset or record.value is None
-        return record.offset < self.deleted_before or (self.compacted and superseded)
+        return self.compacted and superseded

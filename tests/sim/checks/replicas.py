@@ -135,7 +135,7 @@ class ReplicaCheck:
             if found and found[-1].offset >= history.end:
                 self._check_durable(broker, partition, batch)
                 head = RecordBatch(memoryview(batch))
-                for check in self.on_commit:
+                for check in () if history.is_restored else self.on_commit:
                     check(partition, head)
                 history.commit(found, head.epoch, partition.leader_epoch, transactional=head.is_transactional)
             records += found

@@ -47,6 +47,7 @@ GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
     "losses": {
         "wiped disk": losses.wipe,
         "lost folder": losses.lose_folder,
+        "late volume": losses.mount_late,
         "restored copy of a stopped broker": partial(losses.restore, copied_after_stop=True),
         "restored copy of a running broker": partial(losses.restore, copied_after_stop=False),
     },

@@ -88,5 +88,6 @@ async def _strike(stage: Stage, kind: str, staying: Callable[[], Awaitable[None]
     stage.struck.append(victim)
     took_effect = await (KINDS | BUCKET | PAGE_CACHE)[kind](Strike(stage, victim, staying))
     stage.struck.remove(victim)
+    stage.fault_ended_at[kind, victim] = stage.sim.now
     stage.counts[kind] += took_effect and under_way
     return took_effect

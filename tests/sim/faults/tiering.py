@@ -10,7 +10,7 @@ from functools import partial
 from kbroker.bucket import layout
 from kbroker.cluster.commands import ElectUncleanly
 from kbroker.errors import KafkaError
-from kbroker.protocol.messages.own import ReuseOffsetsRequest
+from kbroker.protocol.messages.own import AcceptLossRequest, ReuseOffsetsRequest
 from tests.sim.broker import SimBroker
 from tests.sim.checks.points import point_in
 from tests.sim.faults import kinds
@@ -154,6 +154,9 @@ async def _elect(stage: TieredStage, emptied: SimBroker, lagging: list[SimBroker
         broker.start()
     while ledger.may_fork:
         if all(each.serving for each in (emptied, *lagging)):
+            if emptied.state.topics[KEPT].partitions[0].is_lost:
+                with suppress(KafkaError):
+                    await sim.client.ask_controller(AcceptLossRequest())
             election = ElectUncleanly([(emptied.state.topics[KEPT].id, 0)], False)
             emptied.process.inside(partial(emptied.node.cluster.propose, election, lambda *_: None))
             if "down" in sim.store.faults:  # a log that must restart would wait for ever

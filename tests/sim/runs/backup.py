@@ -238,9 +238,9 @@ class BackupCheck:
             before_snapshot = self._ends[broker][-1 if point_numbers(self._store.objects) else 0]
             self._ends_of_points.setdefault((broker, name), before_snapshot)
         elif operation == "delete":
-            progress = self._stage.states.state.backup
+            state = self._stage.states.state
             for number, reach in self._reaches.items():
-                is_kept = number >= progress.floor or number in progress.oldest_kept
+                is_kept = state.may_have_point(state.backup.url, number)
                 require(
                     not (is_kept and name in reach), f"a kept point has lost an object: {number} needs {name}"
                 )

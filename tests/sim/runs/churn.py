@@ -26,6 +26,7 @@ OPTIONS = {
     "producer.id.expiration.ms": "20000",
     "log.retention.check.interval.ms": "5000",
     "log.segment.delete.delay.ms": "5000",
+    "kbroker.trash.keep.ms": "10000",
     "group.streams.initial.rebalance.delay.ms": "0",
 }
 # After this time all that a round has left behind has expired.

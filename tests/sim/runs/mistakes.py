@@ -193,7 +193,7 @@ def one_missing_mount(stage: TieredStage, go_on: GoOn) -> None:
 
 
 def late_volume(stage: TieredStage, go_on: GoOn) -> None:
-    """Start the broker of an only replica without its volume. Nobody writes to that topic until it is mounted."""
+    """Start the broker of an only replica without its volume. The topic has no leader until the volume is mounted."""
     sim, topic = stage.sim, "unreplicated"
     broker, values = (
         sim.random.choice(sim.brokers),

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager, suppress
+from uuid import UUID
 
 from kbroker.errors import KafkaError
+from kbroker.protocol.messages.own import AcceptLossRequest
 from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.checks.cluster_log import StateCheck
 from tests.sim.checks.files import has_damaged_segment
@@ -77,13 +79,27 @@ class Repairs:
         self.ever_damaged.add(broker)
         broker.damaged.append(name)
 
-    def note_loss(self, broker: SimBroker) -> None:
-        """Give up the promise for the partitions that have no other replica."""
+    def note_loss(self, broker: SimBroker, spared: Container[tuple[UUID, int]] = ()) -> None:
+        """Give up the promise for the partitions that have no other replica, except those in `spared`."""
         self._unfinished = [broker]
         for topic, index, partition in self._states.state.partitions():
             history = self._replicas.histories.get((topic.name, index))
-            if history is not None and partition.replicas == (broker.id,):
+            if history is not None and partition.replicas == (broker.id,) and (topic.id, index) not in spared:
                 history.forfeited = True
+
+    async def accept_losses(self) -> None:
+        """Bring the lost partitions online. A partition with records may be lost only if a fault has taken them."""
+        state = self._states.state
+        for each in (offline := state.parts.lost_partitions.offline()):
+            history = self._replicas.histories.get(
+                (state.topics_by_id[each.loss.topic_id].name, each.loss.partition)
+            )
+            if history is not None:
+                history.require(not history.end, "offline without a loss", str(each))
+        if offline:
+            with suppress(KafkaError):
+                await self._sim.client.ask_controller(AcceptLossRequest())
+                self._counts["losses accepted"] += 1
 
     async def add_missing_replicas(self) -> None:
         """Give a third replica to each damaged partition with two, as its broker asks: no repair stops the writes."""

@@ -293,16 +293,16 @@ def _play(
     sim.log.note("-", "all faults are over")
     stage.over = True
     stage.stir(0)
-    sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
+    sim.wait(until_settled(stage), HEAL_SECONDS_MAX)
     sim.wait(working, HEAL_SECONDS_MAX)
-    sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
+    sim.wait(until_settled(stage), HEAL_SECONDS_MAX)
 
 
 def _verify(stage: Stage, workloads: list[Workload]) -> None:
     sim = stage.sim
     for verifying in [stage.spawn(each.verify()) for each in workloads]:
         sim.wait(verifying, HEAL_SECONDS_MAX)
-    sim.wait(_until_settled(stage), HEAL_SECONDS_MAX)
+    sim.wait(until_settled(stage), HEAL_SECONDS_MAX)
     stage.replicas.check_whole_logs()
     for broker in sim.brokers:
         room = broker.node.directory.admission
@@ -400,13 +400,14 @@ async def _work(stage: Stage, workloads: list[Workload]) -> None:
     await asyncio.gather(*(each.run() for each in workloads))
 
 
-async def _until_settled(stage: Stage) -> None:
+async def until_settled(stage: Stage) -> None:
     end = stage.sim.now + HEAL_SECONDS_MAX - 1
     while not _is_settled(stage):
         if stage.sim.now > end:
             damaged = {broker: broker.damaged for broker in stage.repairs.unfinished()}
             raise Violation(f"no progress: the cluster does not settle; not repaired: {damaged}")
         await stage.repairs.add_missing_replicas()
+        await stage.repairs.accept_losses()
         if leaving := stage.states.state.intents.leaving:  # the operator's own cancellation met a fault
             with suppress(KafkaError):
                 await stage.sim.client.ask_controller(AlterMovesRequest(remove=list(leaving), cancel=True))

@@ -68,13 +68,17 @@ class Stage(BareStage):
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self.states = StateCheck(sim)
-        self.replicas = ReplicaCheck(sim)
+        self.replicas = self._check_replicas()
         self.decisions = DecisionCheck(self.replicas)
         self.holders = HolderCheck(self.replicas)
         self.shares = ShareCheck(self.replicas)
         self.repairs = Repairs(sim, self.states, self.replicas, self.counts)
         self.keeps_replicas = False  # no partition is reassigned: liveness is promised for three replicas
         self.ids_have_expired = False  # an idle period was longer than `transactional.id.expiration.ms`
+        self.fault_ended_at: dict[tuple[str, SimBroker], float] = {}  # the last one of each kind and victim
+
+    def _check_replicas(self) -> ReplicaCheck:
+        return ReplicaCheck(self.sim)
 
 
 class Workload:

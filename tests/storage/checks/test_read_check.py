@@ -106,9 +106,14 @@ def test_no_flipped_bit_reaches_a_consumer_and_the_earlier_batches_do(number):
             with pytest.raises(KafkaError):  # noqa: PT012
                 for _ in range(3):
                     received += one.read(2 * len(received) // BATCH_BYTES)
+            skip_to = read_check.offset_after_damage(one.log, 2 * number, wait=True)
+            resumed = one.read(skip_to) if skip_to < one.log.end else b""
             one.flip(number, byte, bit)
 
             assert intact[: number * BATCH_BYTES] == received
+            # The index has one entry for each segment, so the advice may skip the rest of the segment, but no more.
+            assert 2 * number + 2 <= skip_to <= number // 4 * 8 + 8
+            assert intact[skip_to // 2 * BATCH_BYTES :][:BATCH_BYTES] == resumed[:BATCH_BYTES]
 
 
 @pytest.mark.parametrize("bit, bases", [(1, [0, 2]), (2, [0])])
@@ -166,6 +171,16 @@ def test_the_logged_offset_leads_past_a_broken_header(caplog):
     assert [8, 10, 12, 14] == one.bases(8)
 
 
+def test_the_offset_after_a_batch_with_a_raised_last_offset_skips_no_later_segment():
+    one = Stored()
+    one.read(0)
+    one.flip(1, 25)  # the last offset delta 1 becomes 257
+    assert not one.check()
+    assert one.refuses(2)
+
+    assert [8, 10, 12, 14] == one.bases(read_check.offset_after_damage(one.log, 2, wait=True))
+
+
 def test_the_offset_after_a_broken_header_is_the_next_indexed_batch_and_skips_no_other():
     one = Stored(index_interval_bytes=BATCH_BYTES + 1)
     one.read(0)
@@ -177,17 +192,70 @@ def test_the_offset_after_a_broken_header_is_the_next_indexed_batch_and_skips_no
     assert (True, [4, 6]) == (one.refuses(4), one.bases(5))
 
 
-def test_consumers_still_skip_a_missing_segment():
+def test_the_offset_after_a_broken_header_is_the_segments_end_if_its_index_cannot_be_loaded():
     one = Stored()
-    one.log.roll()
-    one.log.append(batch(b"a"), 0)
-    one.broker.settle()
+    one.flip(5, 16)
+    one.log.segments[-1].unload()
+
+    assert 16 == read_check.offset_after_damage(one.log, 10, wait=True)
+
+
+def without_second_segment(*, with_later_records=True, **options):
+    """Return a log whose segment with the offsets 8 to 15 was moved to /segment while the broker was stopped."""
+    one = Stored(**options)
+    if with_later_records:
+        one.log.roll()
+        one.log.append(batch(b"a"), 0)
+        one.broker.settle()
     one.directory.close()
-    one.disk.remove(one.log.segments[1].paths[0])
+    one.disk.rename(one.log.segments[1].paths[0], "/segment")
+    one.open()
+    return one
+
+
+@pytest.mark.parametrize("with_later_records", [True, False], ids=["in the middle", "the newest"])
+def test_consumers_stop_at_a_missing_segment(with_later_records, caplog):
+    one = without_second_segment(with_later_records=with_later_records)
+
+    assert [0, 2, 4, 6] == one.bases(0)
+    assert one.refuses(8)
+    assert one.refuses(15)
+    assert 16 == read_check.offset_after_damage(one.log, 8, wait=True)
+    assert one.disk.exists(MARK)
+    [line] = [line for line in caplog.text.splitlines() if "damaged batch not sent" in line]
+    assert "offset=8 skip_to=16" in line
+
+
+def test_a_consumer_can_be_moved_past_a_missing_segment():
+    one = without_second_segment()
+    assert one.refuses(8)
+
+    assert [16] == one.bases(16)
+
+
+def test_consumers_continue_when_a_missing_segment_is_put_back():
+    one = without_second_segment()
+    assert one.refuses(8)
+    one.directory.close()
+
+    one.disk.rename("/segment", "/data/orders-0/00000000000000000008.log")
     one.open()
 
-    assert [16] == one.bases(8) == one.bases(8)
+    assert [8, 10, 12, 14] == one.bases(8)
+
+
+def test_the_brokers_own_readers_pass_a_missing_segment_and_report_it():
+    one = without_second_segment()
+
+    assert 16 == int.from_bytes(region_bytes(one.log.read(8, up_to=17, max_bytes=1 << 20))[:8])
     assert one.disk.exists(MARK)
+
+
+def test_a_gap_between_the_segments_of_a_compacted_log_is_skipped():
+    one = without_second_segment(cleanup_policy=("compact",))
+
+    assert [16] == one.bases(8)
+    assert not one.disk.exists(MARK)
 
 
 def test_an_intact_log_is_not_checked(monkeypatch):

@@ -11,6 +11,7 @@ from itertools import count
 
 import pytest
 
+from kbroker.protocol.messages.own import AcceptLossRequest
 from kbroker.storage.checkpoints.checkpoint_file import CheckpointFile
 from kbroker.storage.recovery import tail
 from kbroker.storage.segments import scan
@@ -254,8 +255,11 @@ def test_a_broker_gives_no_offset_of_its_journal_again_even_after_a_second_kill(
 
     with Broker(DURABLE, data_dir=killed) as broker:
         broker.kill()
+        broker.start()
+        with RawClient(address_of(broker.bootstrap_servers)) as client:
+            client.ask(AcceptLossRequest(), 0)
 
-        assert 26 == send(broker.start(), b"next")
+        assert 26 == send(broker, b"next")
 
 
 def test_a_start_that_cannot_save_a_loss_is_refused_until_there_is_space(killed, monkeypatch):

@@ -1,0 +1,85 @@
+"""`SavedFile`: a small file of the trash that a thread rewrites after the state in memory has changed."""
+
+from __future__ import annotations
+
+from _thread import allocate_lock
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from kbroker.observe import logs
+from kbroker.storage.files.text_files import replace_file
+
+if TYPE_CHECKING:
+    from kbroker.cooperative import Done
+    from kbroker.storage.trash.folder import TrashFolder
+
+logger = logs.get_logger("storage")
+
+
+class SavedFile:
+    """Saves `content()` as JSON, atomically and durably. All changes made during one write share the next write."""
+
+    def __init__(
+        self, folder: TrashFolder, name: str, content: Callable[[], object], *, subfolder: str = ""
+    ) -> None:
+        """`subfolder` is a folder of the trash that is created together with the file."""
+        self._folder = folder
+        self._subfolder = subfolder
+        self._content = content
+        self.path = f"{folder.path}/{name}"
+        self._changes = 0
+        self._saved = 0  # the value of `_changes` that the file has
+        self._lock = allocate_lock()  # `save_now` may overtake a write in a thread
+        self._is_writing = self._has_failed = False
+        self._waiting: list[Done] = []
+
+    @property
+    def is_behind(self) -> bool:
+        return self._saved < self._changes
+
+    def changed(self) -> None:
+        """Record that the content has changed, without saving it."""
+        self._changes += 1
+
+    def save(self, done: Done | None = None) -> None:
+        """Save the changes in a thread, and then call `done(None)`. After a failure, `is_behind` stays true."""
+        if done is not None:
+            self._waiting.append(done)
+        if self._is_writing:
+            return
+        waiting, self._waiting, self._is_writing = self._waiting, [], True
+        if self.is_behind:
+            write = partial(self._write, self._changes, msgspec.json.encode(self._content()))
+            self._folder.threads.run(write, partial(self._written, waiting))
+        else:
+            self._written(waiting, None, None)
+
+    def save_now(self) -> None:
+        """Save the changes at shutdown. This blocks the event loop."""
+        if self.is_behind:
+            with suppress(OSError):
+                self._write(self._changes, msgspec.json.encode(self._content()))
+
+    def _write(self, changes: int, data: bytes) -> None:
+        disk = self._folder.disk
+        with self._lock:
+            if changes <= self._saved:
+                return
+            self._folder.create(self._subfolder)
+            if not self._saved:  # the trash folder may be new
+                disk.sync_dir(self._folder.path.rpartition("/")[0])
+            replace_file(disk, self.path, data, fsync=True)
+            self._saved = changes
+
+    def _written(self, waiting: list[Done], _: None, error: BaseException | None) -> None:
+        if error is not None and not self._has_failed:
+            logger.warning("file of the trash not saved", file=self.path, error=str(error))
+        self._is_writing, self._has_failed = False, error is not None
+        if self._waiting:
+            self.save()
+        for done in waiting:
+            done(None)
