@@ -12,6 +12,7 @@ from kbroker.cooperative import Work
 from kbroker.observe import metrics as m
 from kbroker.observe.exposition import SeriesTable, label_value, render, render_labelled
 from kbroker.server.services import Services
+from kbroker.unread_losses import is_harmless
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling")
 STATES = ("Empty", "Stable", *REBALANCING, "NotReady")
@@ -30,12 +31,14 @@ class GroupMetrics:
         self._shares = services.shares
         self._partitions = services.partitions
         self._topics = services.cluster.state.topics
+        self._topic_config = services.cluster.state.topic_config
         self._node_id = services.node_id
         rows_max = services.settings.kbroker_metrics_series_max
         self._groups = SeriesTable((m.GROUP_MEMBERS, m.GROUP_REBALANCING), rows_max)
         self._offsets = SeriesTable((m.GROUP_OFFSET,), rows_max)
         self._subscribed = SeriesTable((m.GROUP_SUBSCRIBED,), rows_max)
         self._lags = SeriesTable((m.GROUP_LAG,), rows_max)
+        self._exempt = SeriesTable((m.GROUP_LOSS_EXEMPT,), rows_max)
         self._retries = SeriesTable((m.RETRIES_WAITING, m.RETRIES_NEXT_DUE), rows_max)
         self._expired_locks = SeriesTable((m.EXPIRED_LOCKS,), rows_max)
         self._letters = SeriesTable((m.DEAD_LETTERS_WAITING,), rows_max)
@@ -68,6 +71,7 @@ class GroupMetrics:
         yield from self._expired_locks.render()
         yield from self._groups.render()
         yield from self._subscribed.render()
+        yield from self._exempt.render()
         yield from self._offsets.render()
         yield from self._lags.render()
 
@@ -83,24 +87,29 @@ class GroupMetrics:
                 if not self._offsets.truncated:
                     has_consumers = group.members and group.protocol_type in SUBSCRIBING
                     subscribed = group.subscribed() if has_consumers else None
-                    yield from self._read_offsets(group.group_id, label, subscribed)
+                    yield from self._read_offsets(group.group_id, label, subscribed, bool(group.members))
             yield GROUP_WEIGHT
 
-    def _read_offsets(self, group_id: str, label: str, subscribed: frozenset[str] | None) -> Work[None]:
+    def _read_offsets(
+        self, group_id: str, label: str, subscribed: frozenset[str] | None, has_members: bool
+    ) -> Work[None]:
         topics: set[str] = set()
         for topic, index, offset in self._coordinator.committed_offsets(group_id):
             if offset >= 0:  # clients commit -1 to mean "no offset"
                 labels = (label, label_value(topic), index)
                 self._offsets.add(labels, offset)
-                if subscribed is not None and topic not in topics:
+                if topic not in topics:
                     topics.add(topic)
-                    self._subscribed.add(labels[:2], int(topic in subscribed))
+                    self._add_exemption(group_id, topic, has_members=has_members)
+                    if subscribed is not None:
+                        self._subscribed.add(labels[:2], int(topic in subscribed))
                 if (end := self._high_watermark(topic, index)) is not None:
                     self._lags.add(labels, max(0, end - offset))
             yield OFFSET_WEIGHT
 
     def _read_share_states(self) -> Work[None]:
         """Add the start offsets and lag of share groups, which the share coordinator stores, not the group coordinator."""
+        seen: set[tuple[str, str]] = set()
         for key, state in self._shares.stored():
             topic = self._coordinator.env.topics.name_of(key.topic_id)
             if self._offsets.truncated:
@@ -108,9 +117,17 @@ class GroupMetrics:
             if topic is not None and state.start >= 0:
                 labels = (label_value(key.group_id), label_value(topic), key.partition)
                 self._offsets.add(labels, state.start)
+                if (key.group_id, topic) not in seen:
+                    seen.add((key.group_id, topic))
+                    # The members are unknown here, but they would move the start offset to the log start offset.
+                    self._add_exemption(key.group_id, topic, has_members=False)
                 if (end := self._high_watermark(topic, key.partition)) is not None:
                     self._lags.add(labels, state.lag(end))
             yield OFFSET_WEIGHT
+
+    def _add_exemption(self, group_id: str, topic: str, *, has_members: bool) -> None:
+        if is_harmless(group_id, topic, self._topic_config(topic), has_members=has_members):
+            self._exempt.add((label_value(group_id), label_value(topic)), 1)
 
     def _read_retries(self) -> Work[None]:
         records, next_due = Counter[str](), dict[str, float]()

@@ -410,6 +410,11 @@ GROUP_LAG = _groups.add(
     help="High watermark minus committed offset, at least 0. For a share group, processed records are "
     "excluded. Reported only for partitions with a replica on the coordinator.",
 )
+GROUP_LOSS_EXEMPT = _groups.add(
+    Gauge, "kbroker_group_loss_exempt", "group", "topic",
+    help="1 if the group loses nothing when its committed offset is below the log start offset, otherwise absent. "
+    "This applies to a Kafka Streams application's repartition topics, and to offsets that a mirror writes.",
+)
 EXPIRED_LOCKS = _groups.add(
     Counter, "kbroker_expired_locks_total", "group",
     help="Deliveries that a share group did not acknowledge in time. Resets after an hour with no expired locks.",

@@ -354,6 +354,25 @@ def test_a_topic_that_the_members_no_longer_read_is_not_stalled_but_gone_once_it
     eventually(lambda: prometheus.is_quiet("KbrokerConsumerGone"))
 
 
+def test_records_that_were_deleted_unread_raise_an_alert_until_the_group_is_reset(watched):
+    broker, client, prometheus = watched()
+    for topic in "orders", "app-orders-repartition":
+        broker.produce(topic, *"abcde")
+    raw_groups.commit(client, "late", {("orders", 0): 1})
+    raw_groups.commit(client, "app", {("app-orders-repartition", 0): 1})
+
+    def run(*arguments):
+        assert 0 == CliRunner().invoke(main, [*arguments, "-b", broker.bootstrap_servers]).exit_code
+
+    for topic in "app-orders-repartition", "orders":
+        run("topic", "delete-records", topic, "--before", "end", "--yes")
+
+    lost = prometheus.fired("KbrokerUnreadDeleted", of_cluster=True)
+    assert 'Group "late" has lost up to 4 records of orders, which were deleted unread.' == lost
+    run("group", "reset-offsets", "late", "--to", "beginning", "--execute")
+    eventually(lambda: prometheus.is_quiet("KbrokerUnreadDeleted"))
+
+
 def test_dead_letters_wait_until_their_topic_exists_and_then_name_their_group(watched):
     broker, _, prometheus = watched()
     with Queue(Endpoint(broker.bootstrap_servers), "jobs", **letters_to("dlq.jobs")) as queue:

@@ -4,11 +4,13 @@ import re
 
 import pytest
 
+from kbroker.unread_losses import MARKER_OFFSETS_MAX
 from tests.support.prometheus import RULES, assert_firing
 
 pytestmark = pytest.mark.slow
 
 GONE, WRITTEN = "KbrokerConsumerGone", "KbrokerDeadLettersWritten"
+DELETED = "KbrokerUnreadDeleted"
 GROUP, PARTITION = 'group="billing"', 'topic="orders", partition="0"'
 
 
@@ -79,6 +81,41 @@ def test_dead_letters_on_two_brokers_raise_one_alert_until_half_an_hour_after_th
 
     rules = [without_value(rule) for rule in RULES]
     assert_firing(rules, series, WRITTEN, {4: [], 6: written, 39: written, 40: []}, tmp_path)
+
+
+def in_partition(index, *, committed, start):
+    """Return billing's offset in a partition that is on other brokers, one of which is a follower that lags."""
+    partition = f'topic="orders", partition="{index}"'
+    return {
+        on(0, "group_committed_offset", GROUP, partition): committed,
+        on(1, "partition_log_start_offset", partition): start,
+        on(2, "partition_log_start_offset", partition): "0x1500",
+    }
+
+
+def lost(count):
+    return [f'Group "billing" has lost up to {count} records of orders, which were deleted unread.']
+
+
+def test_a_loss_is_summed_over_partitions_and_reported_for_a_day_in_each(tmp_path):
+    series = in_partition(0, committed="10x1500", start="0x9 2000010x1490")
+    series |= in_partition(1, committed="10x1500", start=f"{10 + MARKER_OFFSETS_MAX}x29 12x1470")
+    series |= in_partition(2, committed="500x1500", start="0x1500")
+    expected = {11: [], 12: lost(2000000), 32: lost(2000002), 1449: lost(2000002), 1452: lost(2), 1470: []}
+
+    assert_firing(RULES, series, DELETED, expected, tmp_path)
+
+
+def test_a_group_that_loses_records_every_day_is_reported_every_day(tmp_path):
+    series = in_partition(0, committed="10x599 20x900", start="20x1429 50x70")
+
+    assert_firing(RULES, series, DELETED, {599: lost(10), 600: [], 1450: lost(30)}, tmp_path)
+
+
+def test_records_that_are_deleted_just_before_their_commit_are_not_lost(tmp_path):
+    series = in_partition(0, committed="10x11 50x20", start="0x9 50x22")
+
+    assert_firing(RULES, series, DELETED, {minute: [] for minute in range(20)}, tmp_path)
 
 
 def without_value(rule):

@@ -9,9 +9,12 @@ from datetime import UTC, datetime
 from itertools import chain, islice
 
 import pytest
+from click.testing import CliRunner
 
 from kbroker.admin.group_metrics import GroupMetrics
 from kbroker.admin.partition_metrics import PartitionMetrics
+from kbroker.cli import main
+from kbroker.config.topic_state import MIRROR_SOURCE
 from kbroker.errors import ErrorCode
 from kbroker.observe import metrics as m
 from kbroker.protocol.messages.quotas import (
@@ -39,6 +42,7 @@ from tests.support.inside import Broker
 from tests.support.peers import Endpoint
 from tests.support.raw_client import RawClient, fetch_request, produce_request
 from tests.support.raw_consumers import RawConsumer, Scene
+from tests.support.raw_share import Queue
 from tests.support.waiting import eventually
 from tools import metrics as docs
 
@@ -215,6 +219,32 @@ def test_lag_is_the_high_watermark_minus_the_committed_offset(client, port):
     assert [3, 0, None] == [found.get(("group_lag", "billing", index, "orders")) for index in "012"]
     assert 50 == found["group_committed_offset", "billing", "1", "orders"]
     assert (1, 1) == (found["group_members", "billing"], found["groups", "Stable"])
+
+
+def test_only_own_repartition_topics_and_a_mirrors_offsets_are_exempt_from_losses(broker, client, ask):
+    for topic in "orders", "app-x-repartition":
+        broker.create_topic(topic, 2)
+    for topic, state in ("copy", "following"), ("promoted", "promoted"):
+        broker.create_topic(topic, 2, config={MIRROR_SOURCE: f"{state} cluster topic"})
+    topics = ("orders", "app-x-repartition", "copy", "promoted")
+    offsets = {(topic, index): 0 for topic in topics for index in (0, 1)}
+    raw_groups.join(client, "ap").commit_all(offsets)
+    raw_groups.commit(client, "app", offsets)
+    raw_groups.commit(client, "kbroker-mirror", {("orders", 0): 0})
+    with Queue(Endpoint(broker.bootstrap_servers), "jobs"):
+        reset = ["group", "reset-offsets", "jobs", "-t", "copy", "-t", "orders", "--to", "0", "--execute"]
+        assert 0 == CliRunner().invoke(main, [*reset, "-b", broker.bootstrap_servers]).exit_code
+
+        exempt = re.findall(
+            r'^kbroker_group_loss_exempt{group="(.*)",topic="(.*)"} 1$', ask("/metrics")[1], re.M
+        )
+
+    assert [
+        ("app", "app-x-repartition"),
+        ("app", "copy"),
+        ("jobs", "copy"),
+        ("kbroker-mirror", "orders"),
+    ] == sorted(exempt)
 
 
 def bytes_of(parts):
