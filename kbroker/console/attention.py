@@ -63,6 +63,7 @@ class Summary(NamedTuple):
     unlisted: int = 0  # the number of groups that need attention but do not fit in `listed`
     long_inactive: Named = Named()  # groups without members
     with_leftovers: Named = Named()  # running groups that are behind only in topics that they left long ago
+    with_losses: Named = Named()  # groups whose records were deleted unread, whether or not they are `listed`
     unchecked: Named = Named()
     silent: Sequence[int] = ()  # ids of the brokers that did not respond, whose groups are missing
 
@@ -152,7 +153,7 @@ class Attention:
             if each.group_id not in found or found[each.group_id].is_unchecked
         ]
         # A group that stopped an hour ago is more likely to be missed than one that stopped last month.
-        old = [each for each in marked if _is_long_inactive(each) and not each.is_unchecked]
+        old = [each for each in marked if _is_long_inactive(each) and not (each.is_unchecked or each.lost)]
         old.sort(key=lambda each: each.age_ms or 0)
         return Summary(
             began,
@@ -161,6 +162,7 @@ class Attention:
             len(urgent[EXPLAINED_MAX:]),
             Named.of([each.described.group_id for each in old if not each.described.members], found),
             Named.of([each.described.group_id for each in old if each.described.members], found),
+            Named.of([each.described.group_id for each in marked if each.lost], found),
             Named.of(unchecked, found),
             sorted(cluster.silent),
         )
@@ -172,6 +174,5 @@ def _is_long_inactive(group: GroupStatus) -> bool:
     Deleted records count because short retention keeps the oldest unread record recent, even for an abandoned group.
     """
     return group.status is Status.INACTIVE and (
-        (group.age_ms or 0) >= 1000 * INACTIVE_SECONDS_MAX
-        or any(each.unread and each.unread.deleted for each in group.marked)
+        (group.age_ms or 0) >= 1000 * INACTIVE_SECONDS_MAX or group.lost > 0
     )

@@ -198,6 +198,48 @@ def test_a_group_is_told_of_offsets_that_were_deleted_before_it_read_them(
     assert "the group has no members" in text
 
 
+def test_a_loss_is_on_the_overview_and_the_commands_on_its_page_restore_and_accept_it():
+    with Broker({"kbroker.trash.keep.ms": 3_600_000}) as broker:
+        broker.produce("orders", *"abcde")
+        with RawClient(address_of(broker.bootstrap_servers)) as client:
+            assert 0 == raw_groups.commit(client, "stopped", {("orders", 0): 1})
+            assert 0 == raw_groups.commit(client, "done", {("orders", 0): 5})
+            assert 0 == join(client, "running").commit("orders", 3)
+        emptying = [
+            *KBROKER,
+            "topic",
+            "delete-records",
+            "orders",
+            "--before",
+            "end",
+            "-b",
+            broker.bootstrap_servers,
+        ]
+        subprocess.run(emptying, check=True, capture_output=True, stdin=subprocess.DEVNULL, timeout=LIMIT_S)
+        with console(
+            broker.bootstrap_servers, limits=PATIENT | {"client.loss_advice:TRASH_SECONDS": 30}
+        ) as running:
+            visitor = Visitor.with_link(running.link)
+            overview, page = visitor.get("/"), visitor.get("/groups/stopped")
+            behind = visitor.get(overview.link("Show all groups that are behind")).text
+
+            run_command_of(page)
+            run_command_of(page._replace(body=page.body.partition(b"trash restore")[2]))
+
+            after = visitor.get("/groups/stopped").text
+        assert 5 == len(broker.records("orders-restored"))
+    assert "running behind 2 lost" in overview.text
+    assert (
+        "2 groups have lost records running · The group had not read 2 offsets that the log no longer has. "
+        "stopped · The group had not read 4 offsets"
+    ) in overview.text
+    assert "inactive for a long time" not in overview.text
+    assert ("stopped Empty 4 inactive 4 lost" in behind, "done" in behind) == (True, False)
+    assert "The group has lost up to 4 records of orders. " in page.text
+    assert "1 to 4 in partition 0. The trash still has these offsets." in page.text
+    assert ("caught up" in after, "lost" in after) == (True, False)
+
+
 def test_the_command_on_the_page_of_a_stuck_group_aborts_its_hanging_transaction():
     with Broker() as broker:
         broker.create_topic("orders")

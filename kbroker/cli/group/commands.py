@@ -71,7 +71,7 @@ def group() -> None:
     "--behind",
     "only_behind",
     is_flag=True,
-    help="List only groups that are behind or inactive. Implies --time-lag.",
+    help="List only groups that are behind or inactive, which includes those that have lost records. Implies --time-lag.",
 )
 @time_lag.time_lag_option
 @remote
@@ -80,7 +80,8 @@ async def list_(session: Session, state: str | None, only_behind: bool, wants_ti
     """List consumer groups, share groups and streams groups, with their members and lag.
 
     On a terminal, the list also shows the age of each group's oldest unread record, and marks the groups that are a
-    minute or more behind. See docs/stuck-group.md to find out why a group is behind.
+    minute or more behind, or whose records were deleted unread. See docs/stuck-group.md to find out why a group is
+    behind.
 
     Members and lag are unknown for a group that you are not authorized to describe. The lag excludes topics that
     you are not authorized to describe.
@@ -120,7 +121,10 @@ async def list_(session: Session, state: str | None, only_behind: bool, wants_ti
         }
         for each in chosen
     ]
-    session.show(GROUPS if has_time_lag else GROUPS.without(*time_lag.KEYS), rows)
+    table = time_lag.without_unused(
+        GROUPS, rows, has_time_lag=has_time_lag, is_for_people=session.is_for_people
+    )
+    session.show(table, rows)
     _name_unknown_lags(lags)
     if session.is_for_people:
         from kbroker.cli.group.hints import summarize_list

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from kbroker.client.admin.group_kinds import Description
     from kbroker.client.admin.share_retries import Retries
     from kbroker.client.cluster import Cluster
+    from kbroker.client.loss_advice import Loss
     from kbroker.client.progress.dead_letters import DeadLetters
     from kbroker.client.progress.group_status import GroupStatus
     from kbroker.client.progress.group_watch import GroupWatch
@@ -66,8 +67,8 @@ PROGRESS = Table(
     "One row for each partition. Tables also have a row for each member without partitions, and piped "
     "output always has at least one row. The JSON document also has `group`, `state`, `protocol`, `lag`, "
     "`members`, `missing_topics`, `type`, `epoch`, and a share group's `dead_letters`, `retries` and "
-    "`expired_locks`. With --time-lag, it has the group's `time_lag_ms` and `status`, and with --watch also "
-    "`lag_per_second` and `catch_up_seconds`.",
+    "`expired_locks`. With --time-lag, it has the group's `time_lag_ms`, `status` and `lost`, and with --watch "
+    "also `lag_per_second` and `catch_up_seconds`.",
     Column("topic", "topic", "The topic's name."),
     Column("partition", "partition", "The partition's number.", NUMBER),
     Column(
@@ -159,8 +160,8 @@ async def describe(session: Session, group: str, watch: bool, wants_time_lag: bo
     after that offset. With --watch, a partition is marked as stuck once it has had a member, unread records and an
     unchanged offset for a minute.
 
-    The output also shows open transactions, retries and dead letters that block the group. See docs/stuck-group.md
-    to troubleshoot a group that makes no progress.
+    The output also shows records that were deleted before the group read them, and open transactions, retries and dead
+    letters that block the group. See docs/stuck-group.md to troubleshoot a group that makes no progress.
 
     \b
     Examples:
@@ -173,13 +174,26 @@ async def describe(session: Session, group: str, watch: bool, wants_time_lag: bo
         if watch:
             await _watch(session, cluster, group, budget)
         seen = await _observe(cluster, group, has_time_lag=has_time_lag, budget=budget)
+        losses = await _losses(cluster, seen.group_status)
     name_silent_brokers(cluster)
     if session.json:
         session.document(_as_json(seen))
     else:
         _print(session, seen)
     if seen.group_status:
+        if losses:
+            from kbroker.cli.group.hints import explain_losses
+
+            explain_losses(seen.group_status, losses, session.commands, err=not session.is_for_people)
         time_lag.explain_unchecked_partitions(seen.group_status, is_asked=wants_time_lag)
+
+
+async def _losses(cluster: Cluster, group_status: GroupStatus | None) -> list[Loss]:
+    if not (group_status and group_status.lost):
+        return []
+    from kbroker.client.loss_advice import losses_of
+
+    return await losses_of(cluster, group_status)
 
 
 async def _watch(session: Session, cluster: Cluster, group: str, budget: Budget | None) -> NoReturn:
@@ -278,8 +292,9 @@ async def _observe(
     return _Observation(described, rows, group_status, held, letters, retries, expired)
 
 
-def _table_of(seen: _Observation) -> Table:
-    return PROGRESS if seen.group_status else PROGRESS.without(*time_lag.KEYS)
+def _table_of(seen: _Observation, cells: Sequence[Row] = (), *, is_for_people: bool = False) -> Table:
+    has_time_lag = seen.group_status is not None
+    return time_lag.without_unused(PROGRESS, cells, has_time_lag=has_time_lag, is_for_people=is_for_people)
 
 
 def _cells(seen: _Observation, rows: Sequence[Progress], *, is_for_people: bool = False) -> list[Row]:
@@ -363,7 +378,8 @@ def _print_tables(seen: _Observation, rows: list[Progress], *, is_watched: bool)
     shown = rows
     if is_watched and seen.group_status:
         shown, spare_lines = _most_urgent(seen.group_status, rows)
-    table, cells = _table_of(seen), _cells(seen, shown, is_for_people=True)
+    cells = _cells(seen, shown, is_for_people=True)
+    table = _table_of(seen, cells, is_for_people=True)
     # An empty "committed" column shows that the group has never committed, so it must not be dropped to save space.
     is_split = bool(members) and not fits(table, cells, keeping="committed")
     if is_split:

@@ -1,8 +1,9 @@
-"""Terminal hints that say which groups and partitions are behind, and which command to run next."""
+"""Terminal hints that say which groups and partitions are behind or have lost records, and which command to run next."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 import click
 
@@ -19,6 +20,9 @@ from kbroker.client.progress.group_status import (
 )
 from kbroker.text.sizes import counted, duration_text
 
+if TYPE_CHECKING:
+    from kbroker.client.loss_advice import Loss
+
 # A lag that changes by fewer offsets per second than this is reported as steady.
 STEADY_RATE_MAX = 0.05
 # A committed offset is reported as unchanged only after this long. Shorter pauses are normal between commits.
@@ -34,6 +38,12 @@ def summarize_list(groups: Iterable[GroupStatus], commands: ClusterCommands) -> 
     if not marked:
         return
     click.echo()
+    if losers := [each for each in marked if each.lost]:
+        names = first_names(
+            [f"{each.described.group_id} (up to {each.lost:,})" for each in losers], EXPLAINED_MAX
+        )
+        words = f"records were deleted before {counted(len(losers), 'group')} read them: {names}"
+        paragraph(words, fg="red", bold=True)
     if running:
         names = first_names(list(map(_with_age, running)), EXPLAINED_MAX)
         paragraph(f"{_are(len(running), 'group')} behind: {names}", fg="yellow", bold=True)
@@ -43,14 +53,26 @@ def summarize_list(groups: Iterable[GroupStatus], commands: ClusterCommands) -> 
         ]:
             names = first_names(some, INACTIVE_NAMES_MAX)
             paragraph(f"{_are(len(some), 'group')} inactive (behind, {cause}): {names}")
-    first = (running or inactive)[0].described.group_id
+    first = (losers or running or inactive)[0].described.group_id
     _propose("to see where a group is behind, run", [commands.line("group describe", first)])
 
 
 def explain_group(group: GroupStatus, commands: ClusterCommands, *, is_watched: bool) -> None:
     """Report committed offsets that are not advancing, and suggest commands that show the records around them."""
     overlooked = [f"{topic}-{partition}" for topic, partition in group.overlooked]
-    if not (group.marked or overlooked):
+    leftovers = group.leftover_topics
+    # A loss explains why a partition is behind, but not why it is stuck.
+    marked = [
+        each
+        for each in group.marked
+        if not (each.is_overlooked or each.tp[0] in leftovers)
+        and (not each.lost or each.status is Status.STUCK)
+    ]
+    if is_watched and group.lost:
+        click.echo()
+        words = f"up to {counted(group.lost, 'record')} deleted unread. For advice, run this command without --watch"
+        paragraph(words, fg="red", bold=True)
+    if not (marked or overlooked or leftovers):
         return
     click.echo()
     if overlooked:
@@ -58,7 +80,7 @@ def explain_group(group: GroupStatus, commands: ClusterCommands, *, is_watched: 
         paragraph(
             f"records are waiting in {names}, which no member is assigned. {OVERLOOKED_ADVICE}", fg="yellow"
         )
-    if leftovers := group.leftover_topics:
+    if leftovers:
         _propose(
             f"no member reads {first_names(leftovers, EXPLAINED_MAX)}. If the group no longer needs these offsets, run",
             [
@@ -66,7 +88,6 @@ def explain_group(group: GroupStatus, commands: ClusterCommands, *, is_watched: 
                 for topic in leftovers[:EXPLAINED_MAX]
             ],
         )
-    marked = [each for each in group.marked if not (each.is_overlooked or each.tp[0] in leftovers)]
     if not marked:
         return
     shown = marked[:EXPLAINED_MAX]
@@ -88,6 +109,32 @@ def explain_group(group: GroupStatus, commands: ClusterCommands, *, is_watched: 
     if group.described.members and not is_watched:
         watch = commands.line("group describe", group.described.group_id, options=["--watch"])
         _propose("to see whether the group is stuck or only slow, run", [watch])
+
+
+def explain_losses(
+    group: GroupStatus, losses: Sequence[Loss], commands: ClusterCommands, *, err: bool
+) -> None:
+    """Report the records that were deleted unread, how to get them back, and how the group can continue."""
+    from kbroker.client.loss_advice import resuming_words
+    from kbroker.client.trash.deletions import restore_command
+
+    shown = losses[:EXPLAINED_MAX]
+    if not err:
+        click.echo()
+    for loss in shown:
+        paragraph(loss.words, err=err, fg="red", bold=True)
+        if loss.in_trash:
+            words = f"{loss.trash_words}. To copy the records to a new topic, run"
+            _propose(words, [restore_command(commands, loss.topic)], err=err)
+    if more := len(losses) - len(shown):
+        paragraph(f"the group has also lost records of {counted(more, 'other topic')}", err=err)
+    resets = [
+        commands.line("group reset-offsets", group.described.group_id, options=options)
+        for loss in shown
+        if (options := loss.reset_options(group))
+    ]
+    accept = ". To accept the loss and continue at the oldest remaining record, run" if resets else ""
+    _propose(resuming_words(group) + accept, resets, err=err)
 
 
 def catch_up_seconds(group: GroupStatus, rate: float | None) -> int | None:
@@ -131,10 +178,10 @@ def _consume_command(each: PartitionStatus, commands: ClusterCommands) -> str:
     return commands.line("consume", each.tp[0], options=options)
 
 
-def _propose(words: str, lines: Iterable[str]) -> None:
-    paragraph(words)
+def _propose(words: str, lines: Iterable[str], *, err: bool = False) -> None:
+    paragraph(words, err=err)
     for line in lines:
-        click.echo(f"  {printable(line)}")
+        click.echo(f"  {printable(line)}", err=err)
 
 
 def _are(count: int, noun: str) -> str:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kbroker.cli.terminal.output import Column, Format, Row, paragraph
+from kbroker.cli.terminal.output import NUMBER, Column, Format, Row, Table, paragraph
 from kbroker.text.sizes import counted, duration_text
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 # The limits of the lookup that --time-lag asks for.
 SECONDS_MAX, READS_PER_BROKER_MAX, BYTES_PER_BROKER_MAX = 30.0, 100_000, 1 << 30
-KEYS = ("time_lag_ms", "status")
+KEYS = ("time_lag_ms", "status", "lost")
 _COLORS = {"stuck": "red", "behind": "yellow"}
 _UNITS_MS = (86_400_000, 3_600_000, 60_000, 1000)
 
@@ -41,8 +41,8 @@ def age_text(age_ms: int) -> str:
     return duration_text(age_ms - age_ms % unit_ms)
 
 
-def columns(subject: str) -> tuple[Column, Column]:
-    """Return the time lag and status columns. `subject` says whether each row is a "group" or a "partition"."""
+def columns(subject: str) -> tuple[Column, ...]:
+    """Return the columns for `KEYS`. `subject` says whether each row is a "group" or a "partition"."""
     only = "Piped and JSON output have this column only with --time-lag."
     return (
         Column(
@@ -54,26 +54,44 @@ def columns(subject: str) -> tuple[Column, Column]:
         Column(
             "status",
             "status",
-            "`ok`, `behind` if the time lag is a minute or more, or `inactive` if no member reads the topic that "
-            f"is behind. Only `group describe --watch` can show `stuck`. {only}",
+            "`ok`, `behind` if the time lag is a minute or more or records were lost, or `inactive` if no member reads "
+            f"the topic that is behind. Only `group describe --watch` can show `stuck`. {only}",
+        ),
+        Column(
+            "lost",
+            "lost",
+            "The number of offsets that were deleted before the group read them. A terminal shows this column only "
+            f"if there are any. {only}",
+            NUMBER,
         ),
     )
 
 
+def without_unused(table: Table, rows: Iterable[Row], *, has_time_lag: bool, is_for_people: bool) -> Table:
+    """Return the table without the columns that were not looked up. People see the column `lost` only after a loss."""
+    if not has_time_lag:
+        return table.without(*KEYS)
+    return table.without("lost") if is_for_people and not any(row["lost"] for row in rows) else table
+
+
 def fields(each: PartitionStatus | GroupStatus | None, *, is_for_people: bool) -> Row:
-    """Return the time lag and status cells of a row.
+    """Return the cells of a row for `KEYS`.
 
     With `is_for_people`, a time lag that is only known to be under a minute is shown as "< 1 min".
     """
     if each is None:
         return dict.fromkeys(KEYS)
     is_bounded = is_for_people and each.age_ms is None and each.is_recent
-    return {"time_lag_ms": "< 1 min" if is_bounded else each.age_ms, "status": each.status}
+    return {
+        "time_lag_ms": "< 1 min" if is_bounded else each.age_ms,
+        "status": each.status,
+        "lost": each.lost if each.status else None,
+    }
 
 
 def color_of(row: Row) -> str | None:
     """Return the color that marks a row on a terminal."""
-    return _COLORS.get(row.get("status") or "")
+    return "red" if row.get("lost") else _COLORS.get(row.get("status") or "")
 
 
 def budget_of(*, is_asked: bool) -> Budget | None:

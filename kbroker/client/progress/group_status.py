@@ -10,11 +10,14 @@ A running group always has some lag, so the number of unread offsets proves noth
 - A partition is *stuck* if it has had a member, the same unread record and no progress throughout a minute. That takes
   repeated observations, which a `GroupWatch` remembers, and a read of the record, because an offset may be a transaction
   marker.
+- A group has *lost* the offsets that were deleted before it read them, and is then behind or inactive even if no unread
+  record remains. A single deleted offset may have been a marker, so it proves neither a loss nor that the group is ok.
 
 *Unread* means at or after the committed offset, which is only where a restart resumes. The record on which a consumer
 fails may be before or after it, depending on when the client commits, and the broker cannot know which record that is.
 
-`lag.py` supplies the offsets, and `unread.py` the records. A status is None if the facts do not suffice.
+`lag.py` supplies the offsets, `unread.py` the records, and `gaps.py` the deleted offsets.
+A status is None if the facts do not suffice.
 """
 
 from __future__ import annotations
@@ -26,11 +29,13 @@ from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.cluster import Cluster
+from kbroker.client.progress.gaps import Gaps, gaps_of
 from kbroker.client.progress.group_offsets import assigned_partitions, has_member
 from kbroker.client.progress.group_watch import GroupWatch, History
 from kbroker.client.progress.lag import Alike, Progress, count_unknown, known_lag, own_partitions
 from kbroker.client.progress.unread import Budget, Lookup, Unread, Wanted, look_up
 from kbroker.model import PartitionKey
+from kbroker.unread_losses import MARKER_OFFSETS_MAX
 
 # A group counts as behind or stuck only after this time. Even a healthy group has lag between two commits, which are 5 s
 # apart by default, and 30 s in Kafka Streams.
@@ -69,6 +74,7 @@ class Doubt(StrEnum):
         "no offset has been committed for an assigned partition. The consumer may not commit offsets, may "
         "not have received a record yet, or may be blocked before its first commit"
     )
+    DELETED = "one unread offset was deleted, which was either a record or only a transaction marker"
     FUTURE = "the oldest unread record's timestamp is in the future"
     UNDATED = "the oldest unread record has no timestamp"
     NOT_READ = "the records were not read within the time and size limits"
@@ -90,6 +96,7 @@ class PartitionStatus(NamedTuple):
     status: Status | None = None
     is_uncommitted: bool = False  # whether the partition may have records, but has no committed offset
     is_overlooked: bool = False  # whether members read the topic, but none is assigned this partition
+    gap: range = range(0)  # the unread offsets that were deleted, unless that is known to be harmless
 
     @property
     def tp(self) -> PartitionKey:
@@ -99,7 +106,14 @@ class PartitionStatus(NamedTuple):
     @property
     def lag(self) -> int | None:
         """The number of unread offsets, or 0 if they contain only transaction markers and aborted records."""
-        return 0 if self.unread is not None and self.unread.offset is None else self.progress.lag
+        is_exhausted = self.unread is not None and self.unread.offset is None
+        return 0 if is_exhausted and not self.gap else self.progress.lag
+
+    @property
+    def lost(self) -> int:
+        """The number of offsets that are known to have been deleted before the group read them."""
+        # A share group may have finished some of the offsets in the gap, which its lag excludes.
+        return min(len(self.gap), self.progress.lag or 0) if len(self.gap) > MARKER_OFFSETS_MAX else 0
 
     @property
     def surroundings(self) -> range:
@@ -140,6 +154,11 @@ class GroupStatus(NamedTuple):
     is_recent: bool  # all unread records are younger than BEHIND_SECONDS
     status: Status | None
     unreadable: frozenset[str]  # topics for which the user has no READ permission
+
+    @property
+    def lost(self) -> int:
+        """The number of offsets that are known to have been deleted before the group read them."""
+        return sum(each.lost for each in self.partitions)
 
     @property
     def is_beyond_end(self) -> bool:
@@ -194,9 +213,9 @@ class GroupStatus(NamedTuple):
         return sorted({each.tp[0] for each in self.partitions})
 
 
-def urgency(each: PartitionStatus | GroupStatus) -> tuple[int, int, int]:
-    """Return a key that sorts by status, and then puts the oldest unread record first."""
-    return _RANKS[each.status], -(each.age_ms or 0), -(each.lag or 0)
+def urgency(each: PartitionStatus | GroupStatus) -> tuple[int, int, int, int]:
+    """Return a key that sorts by status, and then puts the largest loss and the oldest unread record first."""
+    return _RANKS[each.status], -each.lost, -(each.age_ms or 0), -(each.lag or 0)
 
 
 def _doubt_of(each: PartitionStatus, unreadable: frozenset[str]) -> Doubt:
@@ -206,6 +225,8 @@ def _doubt_of(each: PartitionStatus, unreadable: frozenset[str]) -> Doubt:
         return Doubt.UNCOMMITTED if each.progress.member else Doubt.UNASSIGNED
     if each.lag is None:
         return Doubt.NO_LEADER
+    if each.gap:
+        return Doubt.DELETED
     if each.unread:
         return Doubt.FUTURE if each.unread.timestamp >= 0 else Doubt.UNDATED
     return Doubt.DENIED if each.tp[0] in unreadable else Doubt.NOT_READ
@@ -214,18 +235,19 @@ def _doubt_of(each: PartitionStatus, unreadable: frozenset[str]) -> Doubt:
 def status_of(each: PartitionStatus, *, is_assigned: bool) -> Status | None:
     """Return the status of a group in one partition. `is_assigned` is False if no member reads the partition."""
     behind = Status.BEHIND if is_assigned or each.is_overlooked else Status.INACTIVE
+    ok = None if each.gap else Status.OK
     if each.lag == 0:
         return Status.OK
     if each.lag is None:
         return None
     if each.history.waiting_seconds >= STUCK_SECONDS:
         return Status.STUCK
-    if each.unread and each.unread.deleted:
+    if each.lost:
         return behind
     if each.history.keeps_up:
-        return Status.OK
+        return ok
     if each.age_ms is not None:
-        return behind if each.age_ms >= 1000 * BEHIND_SECONDS else Status.OK
+        return behind if each.age_ms >= 1000 * BEHIND_SECONDS else ok
     # Require a lag above 1, because a lag of 1 may be only a transaction marker, which many consumers never commit.
     if each.history.still_seconds >= BEHIND_SECONDS and each.lag > 1:
         return behind
@@ -262,12 +284,19 @@ async def group_statuses_of(
     lookup = await look_up(
         cluster, wanted, budget, recent_ms, uncommitted=uncommitted, keep_records=keep_records
     )
+    gaps = await gaps_of(cluster, groups, lookup.starts, budget.seconds / 2)
     if lookup.empty:
         parts = {each: _split(each, lookup.empty) for each in folded}
         groups = [(described, _refolded(rows, parts)) for described, rows in groups]
     return {
         described.group_id: judge(
-            described, rows, lookup, (watches or {}).get(described.group_id), now, now_ms
+            described,
+            rows,
+            lookup,
+            (watches or {}).get(described.group_id),
+            now,
+            now_ms,
+            gaps.get(described.group_id),
         )
         for described, rows in groups
     }
@@ -299,6 +328,7 @@ def judge(
     watch: GroupWatch | None,
     now: float,
     now_ms: int,
+    gaps: Gaps | None = None,
 ) -> GroupStatus:
     """Compute a group's time lag and status from a lookup. `now` is monotonic time, and `now_ms` is wall clock time."""
     read = [(row, lookup.unread.get((row.tp, row.committed or 0)) if row.lag else None) for row in rows]
@@ -313,16 +343,21 @@ def judge(
         is_uncommitted = row.committed is None and is_expected and not is_empty
         is_assigned = has_member(row.tp, assigned)
         is_overlooked = not is_assigned and row.topic in topics_read
-        age_ms = _age_ms(row, unread, now_ms)
-        facts = PartitionStatus(row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked)
+        gap = gaps.get(row.tp, range(0)) if gaps else range(0)
+        age_ms = _age_ms(row, unread, gap, now_ms)
+        facts = PartitionStatus(
+            row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked, gap
+        )
         partitions.append(facts._replace(status=status_of(facts, is_assigned=is_assigned)))
     unreadable = frozenset(row.tp[0] for row in rows if row.tp[0] in lookup.unreadable)
     return _in_total(described, partitions, unreadable)
 
 
-def _age_ms(row: Progress, unread: Unread | None, now_ms: int) -> int | None:
-    if row.lag == 0 or (unread and unread.offset is None):
+def _age_ms(row: Progress, unread: Unread | None, gap: range, now_ms: int) -> int | None:
+    if row.lag == 0:
         return 0
+    if unread and unread.offset is None:
+        return None if gap else 0  # the age of deleted records is unknown
     # Clocks differ a little, but a timestamp far in the future says nothing about the record's age.
     if unread is None or not 0 <= unread.timestamp <= now_ms + 1000 * BEHIND_SECONDS:
         return None

@@ -13,6 +13,9 @@ A broker sends a batch whole, however large it is. So a response is dropped as s
 reads stop once the budget's bytes have arrived. Each leader first gets one Fetch at a time. To save round trips, that
 number doubles while the remaining budget has room for as many responses of the largest size so far.
 
+One more ListOffsets request gets the log start offsets, from which the reads begin. It also covers the offsets that are
+neither recent nor read, so that deleted records are noticed without the READ permission and beyond the budget's reads.
+
 Leaders are independent, so one that hangs costs only its own partitions. Metadata reports which topics the user may
 read, so the other topics cause no denials in the audit log. No failure is raised: the result just omits the offset.
 """
@@ -74,7 +77,6 @@ class Unread(NamedTuple):
 
     offset: int | None  # None if only transaction markers and aborted records follow
     timestamp: int = -1
-    deleted: int = 0  # the number of unread offsets that were deleted from the start of the log
     entry: Entry | None = None  # the record itself, only with `keep_records`
 
 
@@ -85,6 +87,9 @@ class Lookup(NamedTuple):
     recent: set[Spot]
     unreadable: set[str]  # topics for which the user has no READ permission
     empty: set[PartitionKey]  # partitions without a committed offset whose records have all been deleted
+    starts: dict[
+        PartitionKey, int
+    ]  # log start offsets. A partition may be missing if its groups are all recent
 
 
 async def look_up(
@@ -101,7 +106,7 @@ async def look_up(
     `recent_ms` is the range of timestamps that count as recent. `uncommitted` has the end offsets of partitions in which a
     group has no committed offset. Those partitions are only checked for being empty.
     """
-    found = Lookup({}, set(), set(), set())
+    found = Lookup({}, set(), set(), set(), {})
     topics = {each.spot[0][0] for each in wanted} | {topic for topic, _ in uncommitted}
     if not topics:
         return found
@@ -120,10 +125,20 @@ async def look_up(
         useful = (each for each in readable if budget.reads_recent or each.spot not in found.recent)
         chosen = _by_urgency(useful, found.recent)[: budget.reads_per_broker]
         with suppress(KafkaError, ClientError):
-            tps = [tp for tp in uncommitted if cluster.known_leader(tp) == leader]
-            starts = await known_offsets(cluster, tps, EARLIEST)
-            found.empty.update(tp for tp, start in starts.items() if start >= uncommitted[tp])
-            readers = await _readers(cluster, {each.spot[0]: each.end for each in chosen})
+            tps = {tp for tp in uncommitted if cluster.known_leader(tp) == leader}
+            tps.update(each.spot[0] for each in own if each.spot not in found.recent)
+            ends = {each.spot[0]: each.end for each in chosen}
+            starts, stables = await all_of(
+                [
+                    known_offsets(cluster, tps | ends.keys(), EARLIEST),
+                    known_offsets(cluster, ends, LATEST, isolation=READ_COMMITTED),
+                ]
+            )
+            found.starts.update(starts)
+            found.empty.update(
+                tp for tp in starts.keys() & uncommitted.keys() if starts[tp] >= uncommitted[tp]
+            )
+            readers = _readers(cluster, starts, stables, ends)
             await read_all(leader, readers, [each.spot for each in chosen])
         del unfinished[leader]
 
@@ -198,14 +213,13 @@ def _by_urgency(wanted: Iterable[Wanted], recent: set[Spot]) -> list[Wanted]:
     return list({each.spot: each for _, each in ranked}.values())
 
 
-async def _readers(cluster: Cluster, ends: Mapping[PartitionKey, int]) -> dict[str, LogReader]:
-    """Return a `LogReader` for each topic, using two requests in total. `LogReader.open` would send three per topic."""
-    starts, stables = await all_of(
-        [
-            known_offsets(cluster, ends, EARLIEST),
-            known_offsets(cluster, ends, LATEST, isolation=READ_COMMITTED),
-        ]
-    )
+def _readers(
+    cluster: Cluster,
+    starts: Mapping[PartitionKey, int],
+    stables: Mapping[PartitionKey, int],
+    ends: Mapping[PartitionKey, int],
+) -> dict[str, LogReader]:
+    """Return a `LogReader` for each topic in `stables`. `LogReader.open` would send three requests per topic."""
     bounds: dict[str, dict[int, Bounds]] = defaultdict(dict)
     for tp in starts.keys() & stables.keys():
         bounds[tp[0]][tp[1]] = Bounds(starts[tp], min(stables[tp], ends[tp]), ends[tp])
@@ -224,20 +238,19 @@ async def _read(
         return 0
     reader, size = readers[topic], 0
     start, _, end = reader.bounds[partition]
-    deleted = max(start - offset, 0)
     try:
-        async with aclosing(reader.forwards(partition, range(offset + deleted, end))) as stretches:
+        async with aclosing(reader.forwards(partition, range(max(offset, start), end))) as stretches:
             async for stretch in stretches:
                 if stretch.damage is not None:  # the age of the first unread record is unknown
                     return size
                 size += sum(batch.size for batch, _ in stretch.batches)
                 if entry := next(Browser(reader).entries_of(partition, stretch), None):
                     kept = entry.cut(RecordDecoder(topic)) if keep_records else None
-                    found.unread[spot] = Unread(entry.record.offset, entry.record.timestamp, deleted, kept)
+                    found.unread[spot] = Unread(entry.record.offset, entry.record.timestamp, kept)
                     return size
                 if size >= bytes_max and stretch.offsets.stop < end:
                     return size
-        found.unread[spot] = Unread(None, deleted=deleted)
+        found.unread[spot] = Unread(None)
     except (KafkaError, ClientError) as error:
         if isinstance(error, KafkaError) and error.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             found.unreadable.add(topic)

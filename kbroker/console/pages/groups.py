@@ -15,6 +15,7 @@ from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.admin.groups import describe_group, list_groups
 from kbroker.client.admin.share_retries import Retries, retries_of
 from kbroker.client.errors import ClientError
+from kbroker.client.loss_advice import losses_of, resuming_words
 from kbroker.client.monitoring.open_transactions import Hold, holds
 from kbroker.client.progress.dead_letters import (
     DeadLetters,
@@ -194,8 +195,7 @@ async def show(page: Page) -> Response:
     def is_explained(each: PartitionStatus) -> bool:
         if each.is_overlooked or each.tp[0] in leftovers:
             return False
-        has_lost_records = bool(each.unread and each.unread.deleted)
-        return each.is_marked or has_lost_records or bool(each.lag and not described.members)
+        return each.is_marked or bool(each.lag and not described.members)
 
     behind = sorted(filter(is_explained, total.partitions), key=urgency)
     held: dict[PartitionKey, Hold] = {}
@@ -215,6 +215,8 @@ async def show(page: Page) -> Response:
         behind=behind[:EXPLAINED_MAX],
         behind_count=len(behind),
         held=held,
+        losses=(await losses_of(page.cluster, total))[:EXPLAINED_MAX],
+        resuming_words=resuming_words(total),
         leftovers=leftovers[:EXPLAINED_MAX],
         overlooked_advice=OVERLOOKED_ADVICE,
         retries=sorted(retries, key=lambda each: each.next_due_ms),

@@ -118,9 +118,9 @@ def test_a_pipe_reads_records_only_if_it_asks_for_the_time_lag(cli, broker):
     assert before == len(broker.requests("Fetch"))
 
     audit, billing, _ = cli("group", "list", "--time-lag").rows
-    assert (["0", "ok"], "behind", 2) == (audit[7:], billing[8], int(billing[7]) // 3_600_000)
+    assert (["0", "ok", "0"], "behind", 2) == (audit[7:], billing[8], int(billing[7]) // 3_600_000)
     assert ["billing", "retired"] == [row[0] for row in cli("group", "list", "--behind").rows]
-    assert ["0", "ok"] == cli("group", "describe", "billing", "--time-lag").rows[0][11:]
+    assert ["0", "ok", "0"] == cli("group", "describe", "billing", "--time-lag").rows[0][11:]
     told = cli("group", "describe", "billing", "--time-lag", "-o", "json").json
     assert ("behind", told["time_lag_ms"]) == (told["status"], told["partitions"][7]["time_lag_ms"])
 
@@ -212,7 +212,7 @@ def test_an_assigned_partition_with_records_but_no_offset_is_explained_and_not_j
 
     assert ["ok", "-", "-", "-"] == [row[12] for row in described.rows]
     assert "the time lag of 1 partition is unknown: no offset has been committed" in described.err
-    assert ["-", "-"] == listed.rows[0][7:]
+    assert ["-", "-", "-"] == listed.rows[0][7:]
     assert "the time lag of 1 group (billing) is unknown: no offset has been committed" in listed.err
 
 
@@ -370,8 +370,8 @@ def test_a_user_who_may_only_describe_gets_unknown_time_lags_and_causes_no_denia
         listed = cli("group", "list", "--time-lag", "-b", guarded.bootstrap_servers)
         described = cli("group", "describe", "billing", "--time-lag", "-b", guarded.bootstrap_servers)
 
-    assert ["billing", "-", "-"] == [listed.rows[1][0], *listed.rows[1][7:]]
+    assert ["billing", "-", "-", "-"] == [listed.rows[1][0], *listed.rows[1][7:]]
     assert "is unknown: you are not authorized to read orders\n" in listed.err
-    assert ["-", "-"] == described.rows[1][11:]
+    assert ["-", "-", "-"] == described.rows[1][11:]
     assert "-" != described.rows[0][9]
     assert {"changed"} == {json.loads(line)["audit"] for line in audit.read_text().splitlines()}

@@ -9,9 +9,10 @@ import pytest
 from confluent_kafka import Producer
 
 from kbroker.client.admin.groups import describe_group, list_groups
+from kbroker.client.admin.maintenance import delete_records
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
-from kbroker.client.progress.group_status import group_statuses_of
+from kbroker.client.progress.group_status import Doubt, group_statuses_of
 from kbroker.client.progress.group_watch import GroupWatch, LagRate
 from kbroker.client.progress.lag import Progress, lags_of, progress_of
 from kbroker.client.progress.unread import Budget
@@ -230,7 +231,126 @@ async def test_the_age_in_a_compacted_topic_is_that_of_the_next_remaining_record
 
     [found] = (await look(0)).marked
 
-    assert (51, 0, True) == (found.unread.offset, found.unread.deleted, 300_000 <= found.age_ms < 8_000_000)
+    assert (51, 0, True) == (found.unread.offset, found.lost, 300_000 <= found.age_ms < 8_000_000)
+
+
+async def delete_before(broker, topic, offset, partition=0):
+    async with cluster_of(broker) as cluster:
+        assert {partition: offset} == await delete_records(cluster, topic, {partition: offset})
+
+
+@pytest.mark.parametrize("budget", [PATIENT, NO_READS], ids=["read", "not read"])
+async def test_deleted_unread_offsets_are_lost_whether_or_not_records_remain(broker, raw, name, look, budget):
+    broker.create_topic(name, 3)
+    for partition, start in enumerate([1, 3, 5]):
+        broker.produce(name, *"abcde", partition=partition, timestamp=ago(-30))
+        await delete_before(broker, name, start, partition)
+    member = join(raw, name)
+    member.commit_all({(name, partition): 1 for partition in range(3)})
+
+    found = await look(0, budget)
+
+    assert [("ok", 4, 0), ("behind", 4, 2), ("behind", 4, 4)] == [
+        (each.status, each.lag, each.lost) for each in found.partitions
+    ]
+    assert (6, None, [2, 1]) == (found.lost, found.age_ms, [each.tp[1] for each in found.marked])
+    member.leave()
+    assert ["inactive"] == await statuses(look, 2, budget=budget)
+
+
+async def test_a_deleted_marker_is_no_loss_but_cannot_be_told_from_a_record(broker, raw, name, look):
+    broker.create_topic(name)
+    in_transaction(broker, name, ago(300)).commit_transaction(LIMIT_S)
+    eventually(lambda: broker.records(name), "the marker is written")
+    join(raw, name).commit(name, 1)
+    await delete_before(broker, name, 2)
+
+    for at in 0, 30:
+        found = await look(at)
+        assert (None, 0, [Doubt.DELETED]) == (found.status, found.lost, list(found.doubts))
+        broker.produce(name, "new", timestamp=ago(-30))
+
+
+async def test_records_that_are_committed_and_deleted_during_a_look_are_not_lost(broker, raw, name):
+    broker.create_topic(name, 2)
+    for partition in 0, 1:
+        broker.produce(name, *"abcde", partition=partition)
+    member = join(raw, name)
+    member.commit_all({(name, 0): 0, (name, 1): 0})
+    async with cluster_of(broker) as cluster:
+        described = await describe_group(cluster, name)
+        rows = await progress_of(cluster, described)
+        member.commit_all({(name, 0): 5, (name, 1): 2})
+        await delete_records(cluster, name, {0: 5, 1: 5})
+
+        found = (await group_statuses_of(cluster, [(described, rows)], budget=PATIENT))[name]
+
+    assert [("ok", 0), ("behind", 3)] == [(each.status, each.lost) for each in found.partitions]
+
+
+async def test_only_its_own_application_loses_nothing_in_a_repartition_topic(broker, raw, name):
+    topic, groups = f"{name}-counts-repartition", [name, f"other-{name}", f"kbroker-mirror.{name}"]
+    broker.produce(topic, *"abc")
+    await delete_before(broker, topic, 3)
+    async with cluster_of(broker) as cluster:
+        for group in groups:
+            commit(raw, group, {(topic, 0): 0})
+        lags = await lags_of(
+            cluster, [each for each in await list_groups(cluster) if each.group_id in groups]
+        )
+
+        found = await group_statuses_of(cluster, lags.found.values(), budget=PATIENT)
+
+    assert [("ok", 0), ("inactive", 3), ("ok", 0)] == [
+        (found[each].status, found[each].lost) for each in groups
+    ]
+
+
+async def test_a_share_group_has_not_lost_the_records_that_it_had_finished(broker, name, look):
+    with Queue(Endpoint(broker.bootstrap_servers), name) as queue:
+        queue.produce(5)
+        worker = queue.worker()
+        worker.take()
+        assert 0 == worker.acknowledge((2, 4, ACCEPT))
+        eventually(queue.progress, equals=(0, 2))
+        await delete_before(broker, name, 5)
+
+        assert 2 == (await look(0)).lost
+
+
+@pytest.mark.parametrize("fault", ["error", "delay"])
+async def test_a_check_that_fails_keeps_the_loss_and_holds_up_no_later_request(fault):
+    with FaultyBroker() as broker, RawClient(address_of(broker.bootstrap_servers)) as raw:
+        broker.produce("orders", *"abc")
+        commit(raw, "billing", {("orders", 0): 0})
+        await delete_before(broker, "orders", 3)
+        getattr(broker, fault)(
+            "DescribeConfigs", "UNKNOWN_SERVER_ERROR" if fault == "error" else 10 * LIMIT_S
+        )
+        async with cluster_of(broker) as cluster:
+            lags = await lags_of(cluster, await list_groups(cluster))
+
+            [found] = (await group_statuses_of(cluster, lags.found.values(), budget=Budget(4, 10))).values()
+
+            async with asyncio.timeout(cluster.short_wait_seconds):
+                assert [3] == [row.lag for row in await progress_of(cluster, found.described)]
+    assert 3 == found.lost
+
+
+async def test_groups_without_a_gap_cause_no_further_check():
+    with FaultyBroker() as broker, RawClient(address_of(broker.bootstrap_servers)) as raw:
+        broker.produce("orders", *"abc")
+        await delete_before(broker, "orders", 2)
+        commit(raw, "stopped", {("orders", 0): 2})
+        join(raw, "running").commit("orders", 2)
+        async with cluster_of(broker) as cluster:
+            lags = await lags_of(cluster, await list_groups(cluster))
+            before = len(broker.requests())
+
+            await group_statuses_of(cluster, lags.found.values(), budget=PATIENT)
+
+        apis = [each.api for each in broker.requests()[before:]]
+    assert ["Metadata", "ListOffsets", "ListOffsets", "Fetch"] == apis
 
 
 async def test_a_share_group_is_stuck_only_if_it_processes_nothing(broker, name, look):
