@@ -1,7 +1,7 @@
 """Finds the options that would make startup fail, by running the same checks as startup.
 
-The checks read the files that options refer to. They bind no port, open no data directory, write no file and contact no
-other host, so they can run while the broker itself is running.
+The checks read the files that options refer to, and the retention options of the previous start. They bind no port, lock no
+data directory, write no file and contact no other host, so they can run while the broker itself is running.
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from kbroker.config.given import WrongOptions
 from kbroker.config.sasl import sasl_options
 from kbroker.config.sasl_users import configured_passwords
 from kbroker.errors import StartError
-from kbroker.node import backups
+from kbroker.node import backups, omitted_retention
 from kbroker.node.monitoring import check_tracing
 from kbroker.node.restore.restoring import Restoring
 from kbroker.peers.tls import LinkTls
-from kbroker.seams import Clock, Random, Threads
+from kbroker.seams import Clock, Disk, Random, Threads
 from kbroker.security import audit
 from kbroker.server.authentication.authenticator import Authenticator
 from kbroker.server.authorization.options import super_users_of
 from kbroker.server.tls_listener import TlsListener
 
 
-def check_options(settings: Settings, *, clock: Clock, threads: Threads, random: Random) -> None:
+def check_options(settings: Settings, *, clock: Clock, disk: Disk, threads: Threads, random: Random) -> None:
     """Raise WrongOptions with one message for each component of the broker whose options are invalid."""
     sentences = []
-    for check in _checks(settings, clock, threads, random):
+    for check in _checks(settings, clock, disk, threads, random):
         try:
             check()
         except StartError as error:
@@ -39,7 +39,7 @@ def check_options(settings: Settings, *, clock: Clock, threads: Threads, random:
 
 
 def _checks(
-    settings: Settings, clock: Clock, threads: Threads, random: Random
+    settings: Settings, clock: Clock, disk: Disk, threads: Threads, random: Random
 ) -> Iterator[Callable[[], object]]:
     yield partial(backups.bucket_of, settings, None)
     yield Restoring(settings, clock=clock, threads=threads, open_bucket=None).check_options
@@ -59,6 +59,7 @@ def _checks(
         yield partial(super_users_of, settings)
     if settings.kbroker_audit_log:
         yield partial(audit.check_destination, settings.kbroker_audit_log, data_folder=settings.log_dir)
+    yield partial(omitted_retention.check_stored, settings, disk)
 
 
 def _check_sasl(settings: Settings, listener: str) -> None:

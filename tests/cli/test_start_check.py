@@ -12,7 +12,9 @@ import trustme
 from click.testing import CliRunner
 
 from kbroker.cli import main
+from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.observe import logs
+from kbroker.testing import Broker, Cluster
 from tests.support.peers import line_within
 
 LIMIT_S = 60
@@ -93,6 +95,33 @@ def test_right_options_pass_beside_a_broker_on_their_port_and_no_file_is_made(ch
 
     assert (0, ["broker.pem"]) == (result.exit_code, [each.name for each in tmp_path.iterdir()])
     assert "accepts these options" in result.stdout
+
+
+@pytest.mark.slow
+def test_an_omitted_retention_is_refused_next_to_the_running_broker(check, tmp_path):
+    with Broker(data_dir=tmp_path / "data", log_retention_hours=-1) as broker:
+        assert 0 == check("").exit_code
+        broker.create_topic("ledger")
+
+        result = check("")
+
+        assert (1, True) == (result.exit_code, "topic ledger would lose records" in result.stderr)
+        assert [0, 0] == [check(f"log.retention.hours={hours}").exit_code for hours in (-1, 168)]
+
+
+@pytest.mark.slow
+def test_an_omitted_retention_of_a_member_is_refused_if_its_metadata_log_is_readable(check, tmp_path):
+    with Cluster(1, data_dir=tmp_path / "cluster", log_retention_hours=-1) as cluster:
+        cluster.create_topic("ledger")
+        (tmp_path / "data").symlink_to(cluster[0].data_dir)
+    journal = tmp_path / "data/cluster" / RAFT_JOURNAL
+    assert journal.exists()
+    assert "topic ledger would lose records" in check("kbroker.cluster.open=true").stderr
+
+    journal.write_bytes(b"damaged" * 100)
+    result = check("kbroker.cluster.open=true")
+
+    assert (0, True) == (result.exit_code, "omitted retention options not checked" in result.stderr)
 
 
 KRAFT_NODE = (

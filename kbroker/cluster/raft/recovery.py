@@ -201,6 +201,11 @@ def has_other_brokers(disk: Disk, folder: str, node_id: int) -> bool:
     return bool({*format.voter_set_of(stored).ids, *machine.state.brokers} - {node_id})
 
 
+def read_state(disk: Disk, folder: str) -> ClusterState:
+    """Return the state after the last entry of the Raft journal in `folder`, committed or not. Changes no file."""
+    return _load(disk, folder)[1].state
+
+
 def _write_local_log(disk: Disk, folder: str, state: ClusterState, index: int) -> None:
     """Write a standalone broker's metadata log: an empty journal, and then a snapshot of `state`.
 
