@@ -1,15 +1,25 @@
-"""The partition counts, replication factors and configs of the coordinators' internal topics, derived from settings."""
+"""The partition counts, replication factors and configs of the coordinators' internal topics, derived from settings.
+
+The `cleanup.policy` of an internal topic is *pinned*, because another policy would delete offsets or transactions. The
+pin applies where the configs are read, in `ClusterState.topic_config`, and so also covers a policy that an older version
+has stored. Applying a command and writing a snapshot ignore the pin, so every version derives the same state from a log.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import Settings
+from kbroker.config.topics import TOPIC_OPTIONS
+from kbroker.errors import ErrorCode, KafkaError
 
+POLICY = "cleanup.policy"
+PINNED_POLICIES = {GROUPS_TOPIC: "compact", TRANSACTIONS_TOPIC: "compact", SHARE_STATE_TOPIC: "delete"}
 # The configs of an internal topic without retention or compaction, whose coordinators delete obsolete records themselves.
 PRUNED = {
-    "cleanup.policy": "delete",
+    POLICY: PINNED_POLICIES[SHARE_STATE_TOPIC],
     "retention.ms": "-1",
     "retention.bytes": "-1",
     "unclean.leader.election.enable": "false",
@@ -54,13 +64,13 @@ def internal_topics(settings: Settings) -> dict[str, InternalTopic]:
             settings.offsets_topic_num_partitions,
             settings.offsets_topic_replication_factor,
             "offsets.topic.replication.factor",
-            _compacted(settings.offsets_topic_segment_bytes) | {"compression.type": "producer"},
+            _base_configs(GROUPS_TOPIC, settings.offsets_topic_segment_bytes) | {"compression.type": "producer"},
         ),
         TRANSACTIONS_TOPIC: InternalTopic(
             settings.transaction_state_log_num_partitions,
             settings.transaction_state_log_replication_factor,
             "transaction.state.log.replication.factor",
-            _compacted(settings.transaction_state_log_segment_bytes)
+            _base_configs(TRANSACTIONS_TOPIC, settings.transaction_state_log_segment_bytes)
             | {"compression.type": "uncompressed", "unclean.leader.election.enable": "false"},
             settings.transaction_state_log_min_isr,
         ),
@@ -74,5 +84,22 @@ def internal_topics(settings: Settings) -> dict[str, InternalTopic]:
     }
 
 
-def _compacted(segment_bytes: int) -> dict[str, str]:
-    return {"cleanup.policy": "compact", "segment.bytes": str(segment_bytes)}
+def with_pinned_policy(topic: str, configs: dict[str, str]) -> dict[str, str]:
+    """Return `configs`, or a copy with the pinned `cleanup.policy` if `topic` is an internal topic."""
+    pinned = PINNED_POLICIES.get(topic)
+    return configs if pinned is None or configs.get(POLICY) == pinned else configs | {POLICY: pinned}
+
+
+def check_policy(topic: str, configs: Mapping[str, str]) -> None:
+    """Raise INVALID_CONFIG if the validated `configs` give an internal topic a policy other than its pinned one."""
+    pinned = PINNED_POLICIES.get(topic)
+    if pinned is not None and set(TOPIC_OPTIONS[POLICY].parse(configs.get(POLICY, pinned))) != {pinned}:
+        raise KafkaError(
+            ErrorCode.INVALID_CONFIG,
+            f"The {POLICY} of the internal topic {topic} must be {pinned}, because the brokers store group or "
+            f"transaction state in it. Set {POLICY}={pinned}, or omit that config.",
+        )
+
+
+def _base_configs(topic: str, segment_bytes: int) -> dict[str, str]:
+    return {POLICY: PINNED_POLICIES[topic], "segment.bytes": str(segment_bytes)}

@@ -44,6 +44,7 @@ TEST_CONFIG = {
     "group.streams.initial.rebalance.delay.ms": "0",
     "log.segment.delete.delay.ms": "0",
     "kbroker.trash.keep.ms": "0",
+    "kbroker.internal.topics.protected": "false",  # a client may create a topic while `reset` deletes the others
 }
 
 _numbers = itertools.count(1)

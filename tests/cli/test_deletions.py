@@ -1,6 +1,7 @@
 """Deletions state their losses and obstacles before they ask, and delete only what the question described."""
 
 import re
+import shlex
 
 import pytest
 
@@ -8,7 +9,7 @@ from kbroker.cli import common
 from kbroker.cli.terminal import questions
 from kbroker.client.admin import topics_and_configs
 from kbroker.client.progress import group_offsets
-from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, PROTECTION_OPTION
 from kbroker.testing import Broker
 from tests.support.console import commit
 from tests.support.failing_requests import How, each_failure
@@ -90,6 +91,33 @@ def test_nothing_is_asked_if_the_brokers_delete_no_topics(cli, prompts):
         done = cli("topic", "delete", broker.create_topic("kept"), "-b", broker.bootstrap_servers, code=1)
 
     assert ([], True) == (prompts, "delete.topic.enable=false" in done.err)
+
+
+@pytest.fixture
+def protected():
+    """A broker that protects its internal topics, with the topics a and b."""
+    with Broker({PROTECTION_OPTION: True}) as broker:
+        for name in GROUPS_TOPIC, "a", "b":
+            broker.create_topic(name)
+        yield broker
+
+
+@pytest.mark.parametrize("flags", [[], ["--yes"]], ids=["typed", "script"])
+def test_the_refusal_of_an_internal_topic_proposes_a_command_that_allows_it(cli, protected, prompts, flags):
+    at = ("-b", protected.bootstrap_servers)
+
+    refused = cli("topic", "delete", GROUPS_TOPIC, "a", *at, *flags, code=1)
+
+    assert ([] if flags else ["delete a and all records in it?"], ["b"]) == (prompts, protected.topics())
+    assert "cannot be deleted while ordinary topics exist" in refused.err
+    cli(*shlex.split(re.search("`kbroker (.*?)`", refused.err)[1]))
+    assert f"deleted {GROUPS_TOPIC}\n" == cli("topic", "delete", GROUPS_TOPIC, *at, *flags).out
+
+
+def test_an_internal_topic_is_deleted_together_with_all_other_topics(cli, protected, prompts):
+    done = cli("topic", "delete", GROUPS_TOPIC, "a", "b", "-b", protected.bootstrap_servers)
+
+    assert f"deleted {GROUPS_TOPIC}, a, b\n" == done.out
 
 
 @pytest.mark.parametrize(

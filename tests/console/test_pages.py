@@ -185,6 +185,19 @@ def test_deleting_an_internal_topic_says_what_it_holds(broker, visitor, topic):
     assert "group offsets" in visitor.get("/topics/__consumer_offsets/delete").text
 
 
+@pytest.mark.slow
+def test_a_protected_internal_topic_is_refused_without_a_question():
+    with Broker(kbroker_internal_topics_protected=True) as broker, console(broker.bootstrap_servers) as running:
+        visitor, path = Visitor.with_link(running.link), "/topics/__consumer_offsets/delete"
+        broker.create_topic("__consumer_offsets")
+        assert "Delete the topic" in visitor.get(path).text
+        broker.create_topic("orders")
+
+        text = visitor.get(path).text
+
+    assert ("Delete those topics first" in text, "Delete the topic" in text) == (True, False)
+
+
 def test_a_shorter_retention_is_confirmed_with_both_durations_and_the_records_that_go(broker, visitor, topic):
     broker.produce(topic, b"old", timestamp=time.time_ns() // 1_000_000 - 86_400_000)
     broker.produce(topic, b"new")

@@ -21,6 +21,8 @@ TABLE = [
     ("retention", FOLLOWS, 20, Held.FOLLOWER),
     ("retention", UNELECTED, 80, Held.UNDECIDED),
     ("retention", {"is_writable": False}, 20, Held.READ_ONLY),
+    ("retention", {"topic": "__share_group_state"}, 20, Held.INTERNAL),
+    ("retention", {"topic": "__ordinary"}, 80, Held.UNDECIDED),
     ("retention", TIERED | {"loss": Loss(*KEY, 30, 40)}, 80, Held.UNDECIDED),
     ("retention", TIERED | UNELECTED, 20, Held.FOLLOWER),
     ("disk_space", {}, 80, Held.YOUNG),

@@ -9,7 +9,8 @@ import pytest
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import HandOver, Successor
-from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, PROTECTION_OPTION, TRANSACTIONS_TOPIC
+from kbroker.config import ResourceType
 from kbroker.coordination.state_machine_loading import Loading
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import KafkaError, StartError
@@ -266,6 +267,7 @@ def test_a_replica_that_has_lost_all_segments_and_kept_their_txnindex_is_repaire
 
 def test_a_leader_ends_an_unknown_transaction_and_keeps_a_live_one(scene):
     sim, lost = scene.sim, begin(scene, b"lost", name="lost")
+    scene.wait(sim.client.set_config("", PROTECTION_OPTION, "false", kind=ResourceType.BROKER))
     scene.wait(sim.client.delete_topic(TRANSACTIONS_TOPIC))
     live = scene.producer("live")
     scene.wait(live.send("t", 0, b"live", key=b"live"))

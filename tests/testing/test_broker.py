@@ -206,6 +206,15 @@ def test_reset_deletes_every_topic(broker):
     assert [] == broker.records("a")
 
 
+def test_an_internal_topic_can_be_deleted_next_to_an_ordinary_one(broker):
+    broker.create_topic("a")
+    broker.create_topic("__consumer_offsets")
+
+    broker.delete_topic("__consumer_offsets")
+
+    assert "__consumer_offsets" == broker.create_topic("__consumer_offsets")
+
+
 def test_a_restart_keeps_port_and_data(broker):
     broker.create_topic("t")
     send(broker, "t", b"v")

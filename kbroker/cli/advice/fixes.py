@@ -7,6 +7,7 @@ import re
 from kbroker.cli.advice.grants import command_to_grant
 from kbroker.cli.advice.proposals import Invocation, current_invocation
 from kbroker.client.errors import SENTENCES, Cause, ClientError, CreationDenied, TopicError
+from kbroker.cluster.names import PROTECTION_OPTION
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import DECOMPRESSED_MAX_OPTION
 
@@ -126,6 +127,8 @@ def fix_of(error: BaseException, invocation: Invocation | None = None) -> str:
     if isinstance(error, TopicError) and error.code == ErrorCode.INVALID_REPLICATION_FACTOR:
         create = line("topic create", error.topic, options=["--replication-factor", "1"])
         return f"lower that setting, or create the topic with `{create}`"
+    if error.code == ErrorCode.TOPIC_DELETION_DISABLED and PROTECTION_OPTION in (error.message or ""):
+        return f"to set that config, run `{line('config set broker', '', f'{PROTECTION_OPTION}=false')}`"
     # Propose no ACL for `doctor`. Its checks have their own advice, and applications do not need access to its
     # temporary topic or its group.
     if invocation.subcommand != "doctor" and (grant := command_to_grant(error, invocation)):

@@ -26,6 +26,7 @@ from kbroker.client.preview.consequences import try_lookup
 from kbroker.client.progress.group_offsets import GroupOffsets, Readers, readers_of
 from kbroker.client.progress.resets import obstacle_of_members
 from kbroker.client.tasks import each_result
+from kbroker.cluster.names import INTERNAL_TOPICS, PROTECTION_OPTION, refusal_of_deletion
 from kbroker.config.topic_state import state_of
 from kbroker.config.topics import TAKES_DEAD_LETTERS, takes_dead_letters
 from kbroker.errors import ErrorCode, KafkaError
@@ -50,17 +51,22 @@ class GroupDeletion(NamedTuple):
 
 async def check_topic_deletion(cluster: Cluster, names: Sequence[str]) -> dict[str, KafkaError]:
     """Return the obstacle of each existing topic in `names` that is known not to be deletable."""
-    is_enabled = await try_lookup(cluster, _is_deletion_enabled(cluster), LOOKUP_SECONDS)
+    options = await try_lookup(cluster, _deletion_options(cluster), LOOKUP_SECONDS) or {}
     found: dict[str, KafkaError] = {}
     for topic in (await cluster.metadata(list(names), operations=True)).topics:
         name = topic.name or ""
         if topic.error_code:
             continue
-        if is_enabled is False:
+        if options.get("delete.topic.enable") == "false":
             words = "the brokers have delete.topic.enable=false, so topics cannot be deleted"
             found[name] = KafkaError(ErrorCode.TOPIC_DELETION_DISABLED, words)
         elif is_denied(topic, Operation.DELETE):
             found[name] = Denied(_TOPIC_DENIED, f"you are not authorized to delete the topic {name}", [name])
+    if options.get(PROTECTION_OPTION) == "true" and not INTERNAL_TOPICS.isdisjoint(names):
+        existing = {each.name or "" for each in (await cluster.metadata(None)).topics}
+        deleted = existing.intersection(names) - found.keys()
+        remaining = existing - deleted
+        found |= {name: error for name in sorted(deleted) if (error := refusal_of_deletion(name, remaining))}
     return found
 
 
@@ -174,13 +180,14 @@ def _offset_warnings(group: str, offsets: Collection[PartitionKey]) -> Iterator[
         )
 
 
-async def _is_deletion_enabled(cluster: Cluster) -> bool:
+async def _deletion_options(cluster: Cluster) -> dict[str, str | None]:
+    """Return the broker options that can forbid a deletion. Apache Kafka has only `delete.topic.enable`."""
     await cluster.metadata([])
     node = str(cluster.controller_id)
     configs = await topics_and_configs.describe_configs(
-        cluster, topics_and_configs.BROKER, node, ["delete.topic.enable"]
+        cluster, topics_and_configs.BROKER, node, ["delete.topic.enable", PROTECTION_OPTION]
     )
-    return all(each.value != "false" for each in configs)
+    return {each.name: each.value for each in configs}
 
 
 async def _record_counts(cluster: Cluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, int]:

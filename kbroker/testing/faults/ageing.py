@@ -74,7 +74,7 @@ async def _delete_old_records(
 ) -> None:
     """Advance the log start offset to the first record that is still within `retention.ms` after ageing."""
     config = partition.config
-    if "delete" not in config.cleanup_policy or config.retention_ms < 0:
+    if partition.internal or "delete" not in config.cleanup_policy or config.retention_ms < 0:
         return
     start, age_ms = partition.start, sum(each.age_ms for each in advances)
     # Use offsets to decide which `advance` calls apply to a record, because clients can set any timestamp.

@@ -181,6 +181,16 @@ def test_ages_outlive_a_restart_and_follow_the_brokers_options():
         assert [] == values(broker)
 
 
+def test_an_internal_topic_does_not_age(kafka_faults):
+    with RawClient(address_of(kafka_faults.bootstrap_servers), client_id="__admin_client") as client:
+        for name in "__share_group_state", "ordinary":
+            write(client, b"state", topic=kafka_faults.create_topic(name, config={"retention.ms": HOUR_MS}))
+
+    kafka_faults.advance(hours=2)
+
+    assert [1, 0] == [len(kafka_faults.records(name)) for name in ("__share_group_state", "ordinary")]
+
+
 def test_the_oldest_timestamp_that_is_kept_is_the_first_within_the_retention():
     advances = [Advance(10, 30, {}), Advance(20, 0, {}), Advance(25, 7, {})]
 
