@@ -64,7 +64,8 @@ def internal_topics(settings: Settings) -> dict[str, InternalTopic]:
             settings.offsets_topic_num_partitions,
             settings.offsets_topic_replication_factor,
             "offsets.topic.replication.factor",
-            _base_configs(GROUPS_TOPIC, settings.offsets_topic_segment_bytes) | {"compression.type": "producer"},
+            _base_configs(GROUPS_TOPIC, settings.offsets_topic_segment_bytes)
+            | {"compression.type": "producer"},
         ),
         TRANSACTIONS_TOPIC: InternalTopic(
             settings.transaction_state_log_num_partitions,

@@ -4,9 +4,10 @@ A topic without its own `retention.ms` or `cleanup.policy` inherits the broker's
 example because a configuration file was not mounted, the first retention check deletes the topic's older records. The
 cluster state has only dynamic configs, so each broker saves these static options in a file in its data directory.
 
-An option is *omitted* if the file has it and this start does not. If the start sets a new value for the same topic config,
-with any of its options, the change is deliberate and nothing counts as omitted. An option that was already set does not
-show such an intent: Kafka's sample configuration has `log.retention.hours=168`, which a missing `log.retention.ms` uncovers.
+An option is *omitted* if the file has it and this start does not. If the start sets a new value for the same topic
+config, with any of its options, the change is deliberate and nothing counts as omitted. An option that was already set
+shows no such intent: Kafka's sample configuration has `log.retention.hours=168`, which takes effect as soon as
+`log.retention.ms` is missing.
 
 The start is refused only if a topic would keep more records with the omitted option. A broker that has never set any of the
 options has no file. Apache Kafka and earlier releases ignore the file.
@@ -139,7 +140,9 @@ def _refusal(settings: Settings, state: ClusterState, name: str, text: str) -> s
 
 def _defaults(settings: Settings, state: ClusterState, added: Mapping[str, str]) -> Settings:
     """Return settings with the broker's retention defaults, including the dynamic ones, and the static options `added`."""
-    static = {name: settings.static[name] for name in (*_SAVED, "log.retention.bytes") if name in settings.static}
+    static = {
+        name: settings.static[name] for name in (*_SAVED, "log.retention.bytes") if name in settings.static
+    }
     defaults = Settings({"log.dirs": "/", **static, **added})  # the default directory would need $HOME
     shared, own = (state.config(ResourceType.BROKER, name) for name in ("", str(settings.node_id)))
     defaults.apply_dynamic("", shared | own)

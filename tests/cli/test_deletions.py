@@ -9,7 +9,8 @@ from kbroker.cli import common
 from kbroker.cli.terminal import questions
 from kbroker.client.admin import topics_and_configs
 from kbroker.client.progress import group_offsets
-from kbroker.cluster.names import GROUPS_TOPIC, PROTECTION_OPTION
+from kbroker.cluster.names import GROUPS_TOPIC
+from kbroker.config.protected_topics import PROTECTION_OPTION
 from kbroker.testing import Broker
 from tests.support.console import commit
 from tests.support.failing_requests import How, each_failure

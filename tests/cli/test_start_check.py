@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from kbroker.cli import main
 from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.observe import logs
-from kbroker.testing import Broker, Cluster
+from kbroker.testing import Broker
 from tests.support.peers import line_within
 
 LIMIT_S = 60
@@ -111,9 +111,8 @@ def test_an_omitted_retention_is_refused_next_to_the_running_broker(check, tmp_p
 
 @pytest.mark.slow
 def test_an_omitted_retention_of_a_member_is_refused_if_its_metadata_log_is_readable(check, tmp_path):
-    with Cluster(1, data_dir=tmp_path / "cluster", log_retention_hours=-1) as cluster:
-        cluster.create_topic("ledger")
-        (tmp_path / "data").symlink_to(cluster[0].data_dir)
+    with Broker(data_dir=tmp_path / "data", kbroker_cluster_open=True, log_retention_hours=-1) as broker:
+        broker.create_topic("ledger")
     journal = tmp_path / "data/cluster" / RAFT_JOURNAL
     assert journal.exists()
     assert "topic ledger would lose records" in check("kbroker.cluster.open=true").stderr

@@ -187,7 +187,10 @@ def test_deleting_an_internal_topic_says_what_it_holds(broker, visitor, topic):
 
 @pytest.mark.slow
 def test_a_protected_internal_topic_is_refused_without_a_question():
-    with Broker(kbroker_internal_topics_protected=True) as broker, console(broker.bootstrap_servers) as running:
+    with (
+        Broker(kbroker_internal_topics_protected=True) as broker,
+        console(broker.bootstrap_servers) as running,
+    ):
         visitor, path = Visitor.with_link(running.link), "/topics/__consumer_offsets/delete"
         broker.create_topic("__consumer_offsets")
         assert "Delete the topic" in visitor.get(path).text

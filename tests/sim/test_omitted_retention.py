@@ -75,7 +75,9 @@ def test_a_start_that_omits_a_longer_retention_needs_a_fix_from_its_error(size, 
 
         restart(sim, kept | omitted)
         for each in lower.split():
-            assert [each] == re.findall(r"start once with (\S+)\. ", refusal(sim, kept | lowered(lower, each)))
+            assert [each] == re.findall(
+                r"start once with (\S+)\. ", refusal(sim, kept | lowered(lower, each))
+            )
         restart(sim, kept | lowered(lower))
         restart(sim, kept)
 

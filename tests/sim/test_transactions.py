@@ -9,8 +9,9 @@ import pytest
 
 from kbroker.cluster import features
 from kbroker.cluster.commands import HandOver, Successor
-from kbroker.cluster.names import GROUPS_TOPIC, PROTECTION_OPTION, TRANSACTIONS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import ResourceType
+from kbroker.config.protected_topics import PROTECTION_OPTION
 from kbroker.coordination.state_machine_loading import Loading
 from kbroker.errors import ErrorCode as E
 from kbroker.errors import KafkaError, StartError

@@ -7,7 +7,7 @@ import re
 from kbroker.cli.advice.grants import command_to_grant
 from kbroker.cli.advice.proposals import Invocation, current_invocation
 from kbroker.client.errors import SENTENCES, Cause, ClientError, CreationDenied, TopicError
-from kbroker.cluster.names import PROTECTION_OPTION
+from kbroker.config.protected_topics import PROTECTION_OPTION
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import DECOMPRESSED_MAX_OPTION
 

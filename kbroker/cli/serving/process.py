@@ -184,7 +184,9 @@ def check(settings: Settings) -> None:
     loop, net = new_loop(Turn())
     threads = LoopThreads(net)
     try:
-        check_options(settings, clock=LoopClock(loop), disk=RealDisk(), threads=threads, random=SystemRandom())
+        check_options(
+            settings, clock=LoopClock(loop), disk=RealDisk(), threads=threads, random=SystemRandom()
+        )
     finally:
         threads.stop()
         loop.close()

@@ -26,7 +26,7 @@ from kbroker.client.preview.consequences import try_lookup
 from kbroker.client.progress.group_offsets import GroupOffsets, Readers, readers_of
 from kbroker.client.progress.resets import obstacle_of_members
 from kbroker.client.tasks import each_result
-from kbroker.cluster.names import INTERNAL_TOPICS, PROTECTION_OPTION, refusal_of_deletion
+from kbroker.config.protected_topics import PROTECTION_OPTION, protected_error
 from kbroker.config.topic_state import state_of
 from kbroker.config.topics import TAKES_DEAD_LETTERS, takes_dead_letters
 from kbroker.errors import ErrorCode, KafkaError
@@ -53,6 +53,7 @@ async def check_topic_deletion(cluster: Cluster, names: Sequence[str]) -> dict[s
     """Return the obstacle of each existing topic in `names` that is known not to be deletable."""
     options = await try_lookup(cluster, _deletion_options(cluster), LOOKUP_SECONDS) or {}
     found: dict[str, KafkaError] = {}
+    internal = []
     for topic in (await cluster.metadata(list(names), operations=True)).topics:
         name = topic.name or ""
         if topic.error_code:
@@ -62,11 +63,14 @@ async def check_topic_deletion(cluster: Cluster, names: Sequence[str]) -> dict[s
             found[name] = KafkaError(ErrorCode.TOPIC_DELETION_DISABLED, words)
         elif is_denied(topic, Operation.DELETE):
             found[name] = Denied(_TOPIC_DENIED, f"you are not authorized to delete the topic {name}", [name])
-    if options.get(PROTECTION_OPTION) == "true" and not INTERNAL_TOPICS.isdisjoint(names):
-        existing = {each.name or "" for each in (await cluster.metadata(None)).topics}
-        deleted = existing.intersection(names) - found.keys()
-        remaining = existing - deleted
-        found |= {name: error for name in sorted(deleted) if (error := refusal_of_deletion(name, remaining))}
+        elif topic.is_internal:
+            internal.append(name)
+    if internal and options.get(PROTECTION_OPTION) == "true":
+        deleted = set(names) - found.keys()
+        if any(
+            not (each.is_internal or each.name in deleted) for each in (await cluster.metadata(None)).topics
+        ):
+            found |= {name: protected_error(name) for name in internal}
     return found
 
 

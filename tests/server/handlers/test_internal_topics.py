@@ -3,10 +3,11 @@
 import pytest
 
 from kbroker.cluster.commands import DeleteTopics
-from kbroker.cluster.names import GROUPS_TOPIC, PROTECTION_OPTION, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
+from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState
 from kbroker.config import ResourceType
 from kbroker.config.alter import APPEND, DELETE, SET, SUBTRACT
+from kbroker.config.protected_topics import PROTECTION_OPTION
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages import configs as c
 from kbroker.protocol.messages import topics as t
@@ -139,7 +140,10 @@ async def test_an_internal_topic_is_created_only_with_its_own_policy(house, name
     refused = await create(house, name, {POLICY: other})
     created = await create(house, name, {"retention.ms": "1"})
 
-    assert (ErrorCode.INVALID_CONFIG, True) == (refused.error_code, f"{POLICY}={pinned}," in refused.error_message)
+    assert (ErrorCode.INVALID_CONFIG, True) == (
+        refused.error_code,
+        f"{POLICY}={pinned}," in refused.error_message,
+    )
     assert pinned == {each.name: each.value for each in created.configs}[POLICY]
     assert {POLICY: pinned, "retention.ms": "1"} == stored(house, name)
 
@@ -174,9 +178,14 @@ async def test_a_policy_that_an_older_version_stored_has_no_effect(house, name, 
     house.create(name, configs={POLICY: other})
     resource = c.DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=[POLICY])
 
-    described = await house.ask(handle_describe_configs, c.DescribeConfigsRequest(resources=[resource]), version=4)
+    described = await house.ask(
+        handle_describe_configs, c.DescribeConfigsRequest(resources=[resource]), version=4
+    )
 
-    assert (pinned, {pinned}) == (described.results[0].configs[0].value, house.get(name).config.cleanup_policy)
+    assert (pinned, {pinned}) == (
+        described.results[0].configs[0].value,
+        house.get(name).config.cleanup_policy,
+    )
     assert {POLICY: other} == stored(house, name)
     assert NONE == await alter(house, name, "retention.ms", SET, "1")
     assert pinned == stored(house, name)[POLICY]
