@@ -202,7 +202,8 @@ async def set_(
     NAME is a topic, a group id or a broker id. An empty broker id ("") sets the cluster-wide default. Durations and
     sizes accept units, such as 7d and 10GiB.
 
-    Before a change that deletes records, the command estimates how many, and asks for confirmation on a terminal.
+    Before a change that deletes records, the command estimates how many, and asks for confirmation on a terminal. It
+    also asks before a lower kbroker.bucket.keep.ms deletes restore points.
 
     \b
     Examples:

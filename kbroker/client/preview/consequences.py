@@ -5,7 +5,8 @@ that does not exist. The command line, the console and `kbroker apply` all pass 
 its result, so they cannot disagree. Each tool decides only whether to prompt, or to require a flag.
 
 The result keeps losses apart from other warnings. A loss cannot be repaired by reverting the change: records are deleted
-(`retention.py` counts them), or a share group's failed records are discarded without a dead letter.
+(`retention.py` counts them), restore points are deleted (`restore_points.py`), or a share group's failed records are
+discarded without a dead letter.
 
 Invariants
 ----------
@@ -28,6 +29,7 @@ from kbroker.client.admin.config_sources import OF_THE_GROUP, OF_THE_TOPIC
 from kbroker.client.cluster import Cluster
 from kbroker.client.commands import ClusterCommands
 from kbroker.client.errors import ClientError
+from kbroker.client.preview.restore_points import restore_point_losses
 from kbroker.client.preview.retention import Values, find_losses
 from kbroker.client.tasks import each_result, in_portions
 from kbroker.config.options import DEAD_LETTER_TOPIC
@@ -112,6 +114,8 @@ async def consequences_of(
         losses = await find_losses(cluster, kind, values, search_tiered=search_tiered)
         found.record_losses.extend(losses.sentences)
         found.losing.update((topics_and_configs.TOPIC, name) for name in losses.topics)
+    brokers = {each.name: each.values for each in changes if each.kind == topics_and_configs.BROKER}
+    found.record_losses.extend(await restore_point_losses(cluster, brokers))
 
     topics = [each for each in changes if each.kind == topics_and_configs.TOPIC]
     found.warnings.extend(await left_out_warnings(cluster, {each.name: each.values for each in topics}))
