@@ -18,7 +18,7 @@ from click.testing import CliRunner
 from kbroker.children.ports import reserve_port
 from kbroker.cli import main
 from kbroker.cli import produce as produce_module
-from kbroker.cli.diagnosis import probe
+from kbroker.cli.diagnosis import idle_groups, probe
 from kbroker.client import cluster, connection
 from kbroker.client.preview import consequences, deletions
 from kbroker.observe import logs
@@ -89,6 +89,8 @@ def cli(broker, monkeypatch):
     monkeypatch.setattr(deletions, "LOOKUP_SECONDS", LIMIT_S)
     monkeypatch.setattr(logs, "_outlet", logs.to_logging)  # the mirror and the registry set their own
     monkeypatch.setattr(probe, "STEP_SECONDS_MAX", LIMIT_S)
+    monkeypatch.setattr(idle_groups, "STAGE_SECONDS_MAX", LIMIT_S)
+    monkeypatch.setattr(idle_groups, "CHECK_SECONDS_MAX", LIMIT_S)
 
     def run(*args, stdin=b"", code=0):
         with tempfile.TemporaryFile() as file:

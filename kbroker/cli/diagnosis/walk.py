@@ -12,6 +12,7 @@ from typing import NamedTuple
 from kbroker.cli.advice.fixes import fix_of, say
 from kbroker.cli.diagnosis.acls import check_acls
 from kbroker.cli.diagnosis.findings import Finding, failed, ok, warning
+from kbroker.cli.diagnosis.idle_groups import check_idle_groups
 from kbroker.cli.diagnosis.partitions import check_health
 from kbroker.cli.diagnosis.probe import AddressSource, Probe, probe
 from kbroker.cli.diagnosis.strict import check_root, check_strictly
@@ -184,6 +185,8 @@ async def _examine_cluster(
     for finding in await check_acls(cluster):
         yield finding
     yield await _coordinator(cluster)
+    for finding in await check_idle_groups(cluster):
+        yield finding
     try:
         async for finding in _round_trip(cluster, trip):
             yield finding
