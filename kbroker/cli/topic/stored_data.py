@@ -223,7 +223,8 @@ async def delete_records(
     if segments is not None and not errors and not session.json:
         if any(tiers[topic, index].remote_bytes for index in cuts if (topic, index) in tiers):
             click.echo(
-                "tiered records are also deleted. Their space in the bucket is freed after kbroker.bucket.keep.ms",
+                "tiered records are also deleted. Their space in the bucket is freed after kbroker.bucket.keep.ms, "
+                "except in objects that also have remaining records",
                 err=True,
             )
         click.echo(_space_in_words(rows, segments, dry_run=dry_run, is_tiered=bool(tiers)), err=True)

@@ -54,4 +54,8 @@ async def remains(cluster: Cluster, *, has_records: bool, absent: Sequence[int] 
         url = await backup_url(cluster) if may_ask else None
         place = f"the restore points in {url}" if url else "if the cluster has a backup, its restore points"
         found.append(f"{place} keep the records until they expire (kbroker.bucket.keep.ms)")
+        if has_records:
+            found[-1] += (
+                ". New restore points also contain deleted records that share a batch with remaining records"
+            )
     return found
