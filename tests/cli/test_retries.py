@@ -225,7 +225,7 @@ CASES = [
         is_last=False,
     ),
     Case("trash restore {}", "RestoreRecords", "consume {} -e", "value", DELETED, nth=3, is_last=False),
-    Case("trash restore {}", "ReadTrash", "consume {} -e", "value", DELETED),
+    Case("trash restore {}", "ReadTrash", "consume {} -e", "value", DELETED, nth=2),
     Case("trash purge {} --yes", "PurgeTrash", "trash list", "!{}", DELETED),
     Case(f"mirror copy {MIRRORED}", "RestoreRecords", "consume {} -e", "value", SOURCE, is_last=False),
     Case(f"mirror follow {MIRRORED} --once", "ReplaceOffsets", LAG, '"lag": 1', SOURCE, is_last=False),

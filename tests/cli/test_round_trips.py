@@ -158,7 +158,7 @@ SCENARIOS = {
         "trash list",
         "trash restore wide",
         # Topics are restored one after another, so that only one of them is locked at a time.
-        Line("trash restore t# --no-offsets", 21.5),
+        Line("trash restore t# --no-offsets", 26.5),
         "trash purge wide t#",
         "topic delete-records wide --before end",
         "topic delete wide t# --purge",

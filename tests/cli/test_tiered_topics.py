@@ -14,7 +14,7 @@ from kbroker.bucket import layout
 from kbroker.bucket.archive.store import ArchiveStore
 from kbroker.bucket.restore.points import time_text
 from kbroker.bucket.store import BucketUnavailable
-from kbroker.cli.restore import target, tiering
+from kbroker.cli.restore import expiry, target, tiering
 from kbroker.client.admin.topics_and_configs import offsets_at
 from kbroker.client.cluster import Cluster
 from kbroker.client.connection import Address
@@ -73,6 +73,14 @@ def test_a_topic_gets_its_archive_its_local_records_and_its_configs_despite_othe
         assert [*VALUES, "local"] == values(broker)
         former = {"cleanup.policy": "delete", "local.retention.ms": "-1", "remote.log.copy.disable": "true"}
         assert TIERED_SMALL | former == overrides(broker)
+
+
+def test_a_topic_whose_archive_has_expired_is_refused(saved, tmp_path, monkeypatch):
+    monkeypatch.setattr(expiry, "expired_before_ms", lambda configs: 2**62)
+    with with_bucket(tmp_path) as broker:
+        said = restore(broker, saved.folder, "--at", saved.offloaded_at, code=1).stderr
+
+        assert ("most records of t" in said, []) == (True, broker.topics())
 
 
 def test_a_broker_that_rejects_the_tiering_gets_no_records_for_its_disks(saved, monkeypatch):

@@ -31,7 +31,7 @@ _TIMED = (
     "kbroker.client.admin.topics_and_configs",
     "kbroker.client.consuming.fetching",
     "kbroker.cli.restore.meter",
-    "kbroker.cli.restore.target",
+    "kbroker.cli.restore.expiry",
 )
 
 

@@ -3,6 +3,7 @@
 `kbroker backup restore` and `kbroker trash restore` (in `cli/trash/`) differ in their source, and share these parts:
 
 - `goal` holds the common options, and `rights` checks the ACL permissions before anything changes.
+- `expiry` refuses a restore whose records would mostly expire again.
 - `target` creates the target topic, and replaces a topic of the same name.
 - `sending` sends the batches, `meter` shows the progress, and `offsets` commits the groups' offsets.
 

@@ -95,7 +95,8 @@ def _topic_id(ctx: click.Context, param: click.Parameter, text: str | None) -> U
 @click.option(
     "--suspend-retention",
     is_flag=True,
-    help="Suspend retention on the restored topic, so that old records are kept.",
+    help="Suspend retention on the restored topic, so that old records are kept. Required if most records "
+    "have expired.",
 )
 @click.option(
     "--allow-partial",

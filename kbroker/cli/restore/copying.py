@@ -6,13 +6,13 @@ local log. Batches are read in extents, which are byte ranges of bucket objects.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
 
 from msgspec.structs import replace
 
-from kbroker.bucket.layout import PartitionEntry
+from kbroker.bucket.layout import Extent, PartitionEntry
 from kbroker.bucket.restore import reads
 from kbroker.bucket.restore.reads import Fault, Plan
 from kbroker.bucket.restore.source import Source
@@ -22,6 +22,8 @@ from kbroker.client.cluster import Cluster
 from kbroker.client.producing.topic_writer import TopicWriter
 from kbroker.cluster.archive import Archive
 from kbroker.protocol.messages.own import LostOffsets, RestoreRecordsResponse
+
+Indexes = dict[str, tuple[Extent, ...]]  # the extents of index objects, by object name
 
 
 class Copying:
@@ -51,20 +53,14 @@ class Copying:
         """The producers that have an open transaction in some partition."""
         return {each for response in self._sending.responses.values() for each in response.open_producer_ids}
 
-    async def plan(self, expired_before_ms: int = 0) -> Plan:
+    async def plan(self, expired_before_ms: int = 0, indexes: Indexes | None = None) -> Plan:
         """Query each leader's log end offset, and return the bucket reads for the untiered records that are still missing.
 
         The reads of tiered records are prepared in `self.archives`, which also counts the bytes that are older than
-        `expired_before_ms`.
+        `expired_before_ms`. `indexes` has the indexes that are already downloaded.
         """
         wanted = list(zip(self._entries, await self._sending.log_ends(), strict=True))
-        faults = await self.archives.survey(wanted, expired_before_ms)
-        wanted = [
-            (replace(entry, start=max(entry.start, self.archives.end_of(entry.partition))), offset)
-            for entry, offset in wanted
-        ]
-        plan = await self._source.call(partial(reads.plan, wanted=wanted, indexes={}, exact=True))
-        return Plan(plan.reads, faults + plan.faults)
+        return await plan_reads(self._source, self.archives, wanted, expired_before_ms, indexes or {})
 
     async def copy(self, plan: Plan, on_progress: Callable[[int], None]) -> None:
         """Send all remaining batches. `on_progress` is called with the size in bytes of each acknowledged request."""
@@ -94,6 +90,26 @@ class Copying:
                     lost = [_lost(each) for each in faults if each.loss.partition == entry.partition]
                     batches = self.archives.settled(extent, view)
                     await self._sending.send_soon(entry.partition, [batches], lost, extent.size)
+
+
+async def plan_reads(
+    source: Source,
+    archives: ArchiveReads,
+    wanted: Sequence[tuple[PartitionEntry, int]],
+    expired_before_ms: int,
+    indexes: Indexes,
+) -> Plan:
+    """Prepare `archives`, and return the reads of untiered records, for `wanted` pairs of an entry and a first offset.
+
+    The downloaded indexes are added to `indexes`.
+    """
+    faults = await archives.survey(wanted, expired_before_ms)
+    untiered = [
+        (replace(entry, start=max(entry.start, archives.end_of(entry.partition))), offset)
+        for entry, offset in wanted
+    ]
+    plan = await source.call(partial(reads.plan, wanted=untiered, indexes=indexes, exact=True))
+    return Plan(plan.reads, faults + plan.faults)
 
 
 def _lost(fault: Fault) -> LostOffsets:

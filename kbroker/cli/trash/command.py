@@ -139,7 +139,8 @@ async def list_(session: Session) -> None:
 @click.option(
     "--suspend-retention",
     is_flag=True,
-    help="Suspend retention on the restored topic, so that old records are kept.",
+    help="Suspend retention on the restored topic, so that old records are kept. Required if most records "
+    "have expired.",
 )
 @yes_option
 @remote

@@ -12,8 +12,8 @@ The leaders store the lost offset ranges, so a resumed restore still names them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import aclosing
+from collections.abc import Iterable, Iterator
+from contextlib import aclosing, contextmanager
 from typing import NamedTuple
 
 from kbroker.cli.common import Failure
@@ -169,13 +169,19 @@ async def _send(
         part.size_bytes * max(part.end - offset, 0) // max(part.end - part.start, 1)
         for part, offset in zip(entry.parts, offsets, strict=True)
     )
+    with sources_required(), metered(left_bytes) as on_progress:
+        async with sending.running(on_progress):
+            await together(work() for _ in range(PARTITIONS_AT_ONCE))
+    return offsets, min((each for each in times if each >= 0), default=None)
+
+
+@contextmanager
+def sources_required() -> Iterator[None]:
+    """Raise Failure if the block cannot read some records, because the only brokers that have them have failed."""
     try:
-        with metered(left_bytes) as on_progress:
-            async with sending.running(on_progress):
-                await together(work() for _ in range(PARTITIONS_AT_ONCE))
+        yield
     except SourceFailed as error:
         raise Failure(printable(f"{error}. Start that broker, and run the command again")) from None
-    return offsets, min((each for each in times if each >= 0), default=None)
 
 
 def cure_for(entry: Entry) -> str:

@@ -5,11 +5,14 @@ saved offsets and the disk space. It then creates a locked topic, commits the gr
 Unless --allow-partial was passed, a topic is unlocked only if it is complete. The entry stays in the trash.
 
 Several topics are restored one after another. A group's running reset fails while the group reads a second locked topic.
+But the age of their records is checked first, and if one topic would mostly expire again, none is restored.
 """
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -18,18 +21,19 @@ import click
 from kbroker.bucket.restore.points import time_text
 from kbroker.cli.advice.fixes import say
 from kbroker.cli.common import Failure, Session
+from kbroker.cli.restore import expiry, rights
 from kbroker.cli.restore import offsets as group_offsets
-from kbroker.cli.restore import rights
 from kbroker.cli.restore import target as targets
 from kbroker.cli.restore.goal import Goal, notice
 from kbroker.cli.terminal.output import printable
 from kbroker.cli.terminal.questions import Question
-from kbroker.cli.trash import choice, copying
+from kbroker.cli.trash import choice, copying, sampling
 from kbroker.cli.trash.copying import Copied, Missing
 from kbroker.cli.trash.exposure import require_same_protection
 from kbroker.cli.trash.interim import Interims, Moved
 from kbroker.client.admin.log_dirs import disk_use
 from kbroker.client.cluster import Cluster
+from kbroker.client.commands import ClusterCommands
 from kbroker.client.monitoring.health import some
 from kbroker.client.producing.topic_writer import TopicWriter
 from kbroker.client.tasks import in_portions
@@ -57,29 +61,55 @@ class Options(NamedTuple):
     allow_partial: bool
     suspend_retention: bool
 
+    def command(self, commands: ClusterCommands, names: list[str]) -> str:
+        """Return the command line that restores the topics `names` with these options."""
+        flags = {
+            "--no-offsets": not self.offsets,
+            "--replace": self.replace,
+            "--allow-partial": self.allow_partial,
+            "--suspend-retention": self.suspend_retention,
+        }
+        words = [*(("--as", self.target) if self.target else ()), *filter(flags.get, flags)]
+        return restore_command(commands, *names, topic_id=self.entry_id, options=words)
+
 
 async def run(session: Session, names: list[str], options: Options) -> None:
     """Restore topics, and print each result. A topic that fails does not keep the others from being restored."""
     results: list[dict[str, Any]] = []
-    failed = []
+    failed: list[str] = []
+
+    @contextmanager
+    def attempt(name: str) -> Iterator[None]:
+        try:
+            yield
+        except (Failure, KafkaError) as error:
+            if len(names) == 1:
+                raise
+            failed.append(name)
+            text = error.format_message() if isinstance(error, Failure) else printable(say(error))
+            click.echo(f"{printable(name)} is not restored: {text}", err=True)
+
     async with session.cluster() as cluster:
         trash = await trash_of(cluster, names)
         deleted = [each.id for name in names for each in trash.entries[name] if each.is_deleted]
         saved = await saved_offsets(cluster, deleted) if options.offsets and deleted else {}
+        ready, expiring = {}, {}
+        for name in names:
+            with attempt(name):
+                restore = await _prepared(session, cluster, trash, saved, name, options)
+                if problem := await restore.expiry_problem():
+                    expiring[name] = problem
+                else:
+                    ready[name] = restore
+        if expiring:
+            raise _expiry_refusal(expiring, list(ready), options, session.commands)
         try:
-            for name in names:
-                try:
-                    lines, result = await _restore(session, cluster, trash, saved, name, options)
-                except (Failure, KafkaError) as error:
-                    if len(names) == 1:
-                        raise
-                    failed.append(name)
-                    text = error.format_message() if isinstance(error, Failure) else printable(say(error))
-                    click.echo(f"{printable(name)} is not restored: {text}", err=True)
-                    continue
-                results.append(result)
-                if not session.json:
-                    session.done(lines, None)
+            for name, restore in ready.items():
+                with attempt(name):
+                    lines, result = await restore.run(replace=options.replace)
+                    results.append(result)
+                    if not session.json:
+                        session.done(lines, None)
         finally:
             if session.json and results:
                 session.document({"topics": results})
@@ -92,14 +122,33 @@ async def run(session: Session, names: list[str], options: Options) -> None:
         raise Failure(f"{len(failed):,} of {len(names):,} topics were not restored: {some(failed)}")
 
 
-async def _restore(
+def _expiry_refusal(
+    problems: dict[str, str], others: list[str], options: Options, commands: ClusterCommands
+) -> Failure:
+    """Return the error for the topics in `problems`. Its advice does not suspend the retention of the `others`."""
+    first, *further = problems
+    lines = [f"{problems[first]}. Nothing was changed."]
+    if further:
+        lines.append(f"  The records of {some(further)} would mostly expire too.")
+    lines += [
+        "  To keep the records, restore them with retention suspended:",
+        f"    {options._replace(suspend_retention=True).command(commands, list(problems))}",
+    ]
+    if others:
+        lines += ["  To restore the other topics:", f"    {options.command(commands, others)}"]
+    return Failure("\n".join(lines))
+
+
+async def _prepared(
     session: Session,
     cluster: Cluster,
     trash: Trash,
     saved: dict[UUID, SavedOffsets],
     topic: str,
     options: Options,
-) -> tuple[list[str], dict[str, Any]]:
+) -> _Restore:
+    """Choose a topic's entry, and check the permissions for its restore. Changes nothing."""
+
     def goal_of(target: str, *, offsets: bool) -> Goal:
         return Goal(
             topic=topic,
@@ -116,8 +165,14 @@ async def _restore(
         await rights.require_for_start(cluster, goal_of(options.target or topic, offsets=True), source=topic)
     entry = await choice.chosen(cluster, topic, trash.entries[topic], options.entry_id, options.target)
     goal = goal_of(options.target or choice.default_name(entry), offsets=options.offsets and entry.is_deleted)
-    restore = _Restore(session, cluster, trash, entry, saved.get(entry.id, _NO_OFFSETS), goal)
-    return await restore.run(replace=options.replace)
+    if goal.target == entry.name and not entry.is_deleted:
+        raise Failure(
+            f"{entry.name} exists, so its deleted records can be restored only as a copy. Omit --as, or pass "
+            "another name"
+        )
+    offsets = saved.get(entry.id, _NO_OFFSETS)
+    await rights.require_for_start(cluster, goal, groups=offsets.groups, source=entry.name)
+    return _Restore(session, cluster, trash, entry, offsets, goal)
 
 
 class _Restore:
@@ -136,20 +191,39 @@ class _Restore:
         self._goal = goal
         self._interims = Interims(cluster, goal, len(entry.parts))
 
+    @property
+    def _suspends_retention(self) -> bool:
+        # Without the topic's own retention, the default retention might delete its records.
+        return self._goal.suspend_retention or self._entry.has_early_records or self._entry.configs is None
+
+    async def expiry_problem(self) -> str | None:
+        """Return why the restore must be refused, if its records would mostly expire again. Changes nothing."""
+        cluster, entry, name = self._cluster, self._entry, self._goal.target
+        if self._suspends_retention:
+            return None
+        there = await targets.find(cluster, name)
+        if self._is_resumed(there):
+            return None
+        configs = await expiry.predicted_configs(cluster, name, entry.configs or {}, exists=there is not None)
+        if not (oldest_ms := expiry.expired_before_ms(configs)):
+            return None
+        times = await sampling.sampled_times(cluster, entry)
+        is_expiring = expiry.is_most(sum(0 <= each < oldest_ms for each in times), len(times))
+        if not is_expiring or await choice.is_restored(cluster, entry, there):
+            return None
+        return expiry.problem(entry.name, configs)
+
+    def _is_resumed(self, there: TopicWriter | None) -> bool:
+        return there is not None and trashed_id(there.mark) == self._entry.id
+
     async def run(self, *, replace: bool) -> tuple[list[str], dict[str, Any]]:
         """Restore the topic, and return the result as lines and as a JSON document."""
         cluster, entry, goal = self._cluster, self._entry, self._goal
-        if goal.target == entry.name and not entry.is_deleted:
-            raise Failure(
-                f"{entry.name} exists, so its deleted records can be restored only as a copy. Omit --as, or pass "
-                "another name"
-            )
-        await rights.require_for_start(cluster, goal, groups=self._saved.groups, source=entry.name)
         there = await targets.find(cluster, goal.target)
         if await choice.is_restored(cluster, entry, there):
             said = f"{goal.target} has the records from the trash already: nothing is changed, and no offsets are set"
             return [said], {"topic": goal.target, "changed": False}
-        is_resumed = there is not None and trashed_id(there.mark) == entry.id
+        is_resumed = self._is_resumed(there)
         await require_same_protection(cluster, entry.name, goal.target)
         known = self._missing_in_advance(is_resumed=is_resumed)
         if there is None or is_resumed:
@@ -163,8 +237,7 @@ class _Restore:
             # librdkafka may still apply the answer after the reset.
             await in_portions(self._commit, list(self._saved.groups))
             moved = await self._interims.unlock()
-            # Without the topic's own retention, the default retention might delete its records.
-            if goal.suspend_retention or entry.has_early_records or entry.configs is None:
+            if self._suspends_retention:
                 await targets.alter(cluster, goal.target, {RETENTION_SUSPENDED: "true"})
             copied = await copying.copy(cluster, entry, there, goal)
             if goal.target == entry.name:
@@ -326,12 +399,8 @@ class _Restore:
                 lines.append(
                     f"before that, correct the retention of {name}, or the records are deleted again"
                 )
-        elif copied.oldest_ms is not None and copied.oldest_ms < targets.expired_before_ms(configs):
-            keep = goal.on_target("config set topic", f"{RETENTION_SUSPENDED}=true")
-            lines.append(
-                f"some records are older than retention.ms={configs['retention.ms']} and may be deleted soon. To keep "
-                f"them, run: {keep}"
-            )
+        elif copied.oldest_ms is not None and copied.oldest_ms < expiry.expired_before_ms(configs):
+            lines.append(expiry.warning("some records", configs, goal))
         if self._early_offsets and not entry.has_early_records:
             options = ("--as", restored_name(name), "--no-offsets")
             lines += [

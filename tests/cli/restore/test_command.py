@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import time
 from contextlib import ExitStack
 from unittest.mock import AsyncMock
 from uuid import UUID
@@ -14,12 +15,14 @@ from kbroker.bucket import layout
 from kbroker.bucket.store import BucketRefused
 from kbroker.cli import buckets
 from kbroker.cli.restore import origin, saved_topic, sending, target
+from kbroker.client.admin.topics_and_configs import alter_topics
 from kbroker.client.producing.topic_writer import TopicWriter
 from kbroker.cluster import commands as c
 from kbroker.cluster import restored_state
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.config import Settings
 from kbroker.config.topic_state import RESTORE_SOURCE
+from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.coordination.shards import spread
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.events import Offset
@@ -45,6 +48,7 @@ from tests.support.points import FIRST_MS, NEVER_DELETED, HandMade, batch_at, in
 from tests.support.raw_client import RawClient, address_of, error_codes, fetch_request, produce_request
 from tests.support.raw_groups import join
 from tests.support.states import TOPIC_ID
+from tests.support.trashing import with_client
 from tests.support.waiting import eventually
 
 URL = "s3://memory/backup"
@@ -360,8 +364,10 @@ def test_an_interrupted_restore_keeps_clients_out_and_goes_on_with_its_point(bro
     backup.point(entry)
     refuse_reads_of(backup, entry.extents[5].name)
 
-    assert "t is only partly restored and is closed to clients" in restore(code=1).err
+    assert "t is only partly restored and is closed to clients" in restore("--suspend-retention", code=1).err
 
+    # Only the lock must keep retention away.
+    with_client(broker, lambda cluster: alter_topics(cluster, {"t": {RETENTION_SUSPENDED: None}}))
     broker.call(retain)
     assert [ErrorCode.NOT_ENOUGH_REPLICAS] == error_codes(
         client.ask(produce_request("t", batch_at(0), acks=1), 9)
@@ -527,17 +533,82 @@ def test_a_requested_replication_factor_is_not_reduced(broker, backup, restore):
     assert [] == broker.topics()
 
 
-def test_old_records_are_warned_of_and_stay_while_retention_is_suspended(cli, broker, backup, restore):
-    backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs={"retention.ms": "5"})))
-    assert "older than retention.ms=5" in restore("--as", "short").err
+def recent_batch_at(offset):
+    """Return a batch of the same size as `batch_at(offset)`, with the current time."""
+    value = str(offset).encode()
+    return build_batch(
+        [record(value, key=value, timestamp=time.time_ns() // 1_000_000)], base_offset=offset, epoch=0
+    )
 
-    resume = restore("--suspend-retention").out.partition("suspended until: kbroker ")[2]
 
+def test_expired_records_are_refused_and_then_stay_while_retention_is_suspended(cli, broker, backup, restore):
+    id = backup.create("t", 2, 2, configs={"retention.ms": "3600000"})
+    backup.point(
+        backup.entry(recent_batch_at(0), topic_id=id),
+        backup.entry(batch_at(0), batch_at(1), topic_id=id, partition=1),
+    )
+    broker.create_topic("u", 1)
+    empty_id = broker.call(lambda node: node.cluster.state.topics["u"].id)
+
+    refused = restore("--as", "u", code=1)
+
+    assert "most records of t have timestamps older than retention.ms=3600000 (1 h)" in refused.err
+    assert empty_id == broker.call(lambda node: node.cluster.state.topics["u"].id)
+    [keeping] = commands_in(refused)
+    resume = cli(*keeping).out.partition("suspended until: kbroker ")[2]
     broker.call(retain)
-    assert ([], [0]) == (offsets(broker, topic="short"), offsets(broker))
+    assert [0, 1] == offsets(broker, 1, "u")
     cli(*shlex.split(resume))
-    broker.call(retain)
-    eventually(lambda: offsets(broker), equals=[])
+    assert {"retention.ms": "3600000"} == overrides(broker, "u")
+    assert "nothing is changed" in restore("--as", "u").out
+
+
+@pytest.mark.parametrize(
+    ("own", "defaults", "code"),
+    [
+        ({}, {}, 1),
+        ({}, {"log.retention.ms": "5"}, 1),
+        ({}, {"log.retention.ms": "-1"}, 0),
+        ({"retention.ms": "5"}, {"log.cleanup.policy": "compact"}, 0),
+        ({"cleanup.policy": "compact,delete"}, {}, 1),
+        ({RETENTION_SUSPENDED: "True"}, {}, 0),
+    ],
+)
+def test_the_refusal_goes_by_the_retention_that_the_topic_would_get(
+    broker, backup, restore, own, defaults, code
+):
+    backup.topic_defaults = restored_state.topic_defaults(Settings(defaults)) if defaults else {}
+    backup.point(backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs=own)))
+
+    done = restore(code=code)
+
+    assert (bool(code), [] if code else ["t"]) == ("most records of t" in done.err, broker.topics())
+
+
+def test_a_restore_of_which_half_has_expired_only_warns(cli, broker, backup, restore):
+    id = backup.create("t", 2, configs={"retention.ms": "3600000"})
+    entry = backup.entry(batch_at(0), recent_batch_at(1), topic_id=id)
+    index, data = layout.encode_index(layout.data_name(1, 0, "index"), entry.extents[:1])
+    backup.bucket.put(index.name, data)
+    backup.point(replace(entry, indexes=(index,), extents=entry.extents[1:]))
+
+    cli(*shlex.split(re.search("To keep them, run: kbroker (.*)", restore().err)[1]))
+
+    assert ([0, 1], "true") == (offsets(broker), overrides(broker)[RETENTION_SUSPENDED])
+    assert 1 == backup.bucket.requests.count(("get", index.name))
+
+
+def test_a_resumed_restore_finishes_although_its_records_have_expired(broker, backup, restore):
+    entry = backup.entry(batch_at(0), topic_id=backup.create("t", 2, configs={"retention.ms": "5"}))
+    backup.point(entry)
+    refuse_reads_of(backup, entry.extents[0].name)
+    restore("--suspend-retention", code=1)
+    with_client(broker, lambda cluster: alter_topics(cluster, {"t": {RETENTION_SUSPENDED: None}}))
+    refuse_reads_of(backup, None)
+
+    assert "older than retention.ms=5" in restore().err
+
+    assert [0] == offsets(broker)
 
 
 def test_a_damaged_topic_is_refused_and_then_restored_without_what_is_named(broker, backup, restore):

@@ -3,7 +3,6 @@
 import re
 import shlex
 import threading
-import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -149,16 +148,6 @@ def test_no_offsets_another_name_and_a_suspended_retention(cli, broker):
     assert {} == overrides(broker, "u")
 
 
-def test_records_that_have_expired_are_announced_with_the_command_that_keeps_them(cli, broker):
-    broker.create_topic("t", 1, {"retention.ms": 60_000})
-    broker.produce("t", "old", timestamp=int(time.time() * 1000) - 120_000)
-    broker.delete_topic("t")
-
-    cli(*shlex.split(re.search("To keep them, run: kbroker (.*)", cli("trash", "restore", "t").out)[1]))
-
-    assert "true" == overrides(broker)[RETENTION_SUSPENDED]
-
-
 def test_several_topics_of_one_name_need_a_choice_but_an_empty_one_does_not(cli, broker):
     first = filled(broker)
     broker.delete_topic("t")
@@ -221,7 +210,7 @@ def test_offsets_are_committed_before_the_records_are_copied(cli, broker, monkey
     broker.commit_offsets("g", "t", {0: 2})
     broker.delete_topic("t")
 
-    interrupted(cli, monkeypatch, lambda each: isinstance(each, ReadTrashRequest), "t")
+    interrupted(cli, monkeypatch, lambda each: isinstance(each, RestoreRecordsRequest) and each.records, "t")
 
     assert {("t", 0): 2} == broker.committed_offsets("g")
 
@@ -414,7 +403,7 @@ def test_the_source_is_dropped_only_if_its_space_is_needed_and_the_user_agrees(c
 
 
 def test_reading_waits_for_the_leaders(cli, broker, monkeypatch):
-    broker.create_topic("t", 1, {"segment.bytes": 1 << 20})
+    broker.create_topic("t", 1, {"segment.bytes": 1 << 20, "retention.ms": -1})
     for _ in range(6):
         broker.produce("t", b"x" * 600_000)
     broker.delete_topic("t")
@@ -508,8 +497,13 @@ def test_with_a_bucket_the_commands_point_to_its_restore_points(cli, tmp_path):
         before, at = filled(broker), ("-b", broker.bootstrap_servers)
         cli("backup", "now", *at)
         broker.delete_topic("t")
+        filled(broker, "u")
+        cli("topic", "delete-records", "u", "--before", 1, "--yes", *at)
 
-        assert f"the restore points in {url} keep" in cli("trash", "purge", "t", "--yes", *at).out
+        of_topic, of_records = (cli("trash", "purge", name, "--yes", *at).out for name in "tu")
+
+        assert f"the restore points in {url} keep" in of_topic
+        assert [False, True] == ["share a batch" in each for each in (of_topic, of_records)]
         cli(
             *shlex.split(
                 re.search("`kbroker (backup restore .*)`", cli("trash", "restore", "t", *at, code=1).err)[1]
