@@ -53,6 +53,9 @@ def behind_the_leaders_start(sim):
     sim.wait(sim.client.delete_records("t", 0, write(sim, b"deleted") + 1))
     write(sim, b"next")
     sim[1].start()
+    # The start offset is saved while the truncation is synced, and the follower waits for it only if it is slower.
+    sim.until(lambda: role_of(sim[1]))
+    sim[1].threads.delay = lambda: 0.05
     return sim[1]
 
 
