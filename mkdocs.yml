@@ -90,6 +90,7 @@ nav:
       - Keep data:
           - Disks: disks.md
           - Disk space: disk-space.md
+          - Retention: retention.md
           - The trash: trash.md
           - Corruption and repair: damage.md
           - Backup: backup.md

@@ -6,6 +6,7 @@ The generators yield chunks of the response, and work counts that let the schedu
 from __future__ import annotations
 
 import resource
+from collections import Counter
 
 from prometheus_client import PROCESS_COLLECTOR, generate_latest
 
@@ -40,6 +41,8 @@ WATCHED_ERRORS = [
 ]
 # An fsync that runs longer than this is reported as hanging. Clients time out by then, and a merely busy disk is faster.
 HANG_SECONDS = 30.0
+# The most topics that are reported for records that had expired when they arrived.
+HELD_TOPICS_MAX = 20
 
 
 def process_metrics(health: Health, loop_delay: Durations, scheduler: Scheduler, disk: Disk) -> Parts:
@@ -150,6 +153,9 @@ def _storage(sources: Sources) -> Parts:
     yield render(m.DELETED_FOR_SPACE, sources.services.disk_retention.deleted_records)
     lost = yield from lost_by_config(sources.services.partitions, sources.services.cluster.state)
     yield render(m.TRASH_CONFIG_TOPICS, len(lost))
+    held = Counter(tp.topic for tp, log in directory.logs.items() if log.is_held)
+    yield render_labelled(m.EXPIRED_ON_ARRIVAL, dict(sorted(held.items())[:HELD_TOPICS_MAX]))
+    yield render(m.CLOCK_GAP, directory.expiry_delay.gap_ms() / 1000)
     try:
         free_inodes, inodes = directory.disk.inodes(directory.path)
         free, size = directory.usable_bytes(), directory.disk.total_bytes(directory.path)

@@ -276,6 +276,15 @@ TRASH_CONFIG_TOPICS = _storage.add(
     help="Existing topics of which the trash has records that were deleted after a config change, such as a "
     "shorter retention.",
 )
+EXPIRED_ON_ARRIVAL = _storage.add(
+    Gauge, "kbroker_expired_on_arrival_partitions", "topic",
+    help="Partitions that this broker leads, and whose oldest records stay only because they had already expired "
+    "when they arrived. Reported for at most 20 topics, and absent for other topics.",
+)
+CLOCK_GAP = _storage.add(
+    Gauge, "kbroker_clock_gap_seconds",
+    help="Time that does not count for expiry yet, after a clock jump, a long stop or a restore. Otherwise 0.",
+)
 DISK_SIZE = _storage.add(
     Gauge, "kbroker_log_dir_capacity_bytes",
     help="Size of the file system of the log directory.",

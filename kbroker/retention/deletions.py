@@ -205,7 +205,7 @@ class Deletions:
             try:
                 # The callback ignores errors, because the log reports them itself.
                 record_deletion.delete_records(
-                    partition, asked.start, lambda start, error: None, cause=Cause.FINAL
+                    partition, asked.start, lambda start, error: None, cause=Cause.DISK_USAGE
                 )
             except KafkaError:
                 return False

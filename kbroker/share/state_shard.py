@@ -25,6 +25,7 @@ from kbroker.seams import Clock, Threads, Timer
 from kbroker.share import records
 from kbroker.share.methods import Action, StateRequest, StateResponse
 from kbroker.share.stored import ShareKey, StoredState
+from kbroker.storage.expiry import Cause
 from kbroker.turn import Turn
 
 logger = logs.get_logger("groups")
@@ -235,7 +236,7 @@ class StateShard:
         if not self._unsaved:
             self._prune_timer = None
             try:
-                record_deletion.delete_records(self.state_log.partition, before, _ignore)
+                record_deletion.delete_records(self.state_log.partition, before, _ignore, cause=Cause.FINAL)
             # Only log the failure, because the next commit starts pruning again.
             except KafkaError as error:
                 logger.debug("share state not pruned", partition=str(self.state_log.tp), error=str(error))

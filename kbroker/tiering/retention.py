@@ -33,6 +33,7 @@ from kbroker.observe import logs
 from kbroker.replication import record_deletion
 from kbroker.replication.deletion_limits import Held
 from kbroker.replication.partition import Partition
+from kbroker.storage.expiry import Cause
 from kbroker.storage.job_failures import JobKind
 from kbroker.storage.retention import expired_to
 from kbroker.tiering import expiry
@@ -107,7 +108,7 @@ class TierRetention:
         if (start := min(archive.start, partition.high_watermark)) > log.start:
             # Ignore a failure to save the log start offset, because the log reports it. The deleted records cannot
             # reappear, because the same start offset is already committed to the metadata log.
-            log.delete_before(start, lambda error: None)
+            log.delete_before(start, lambda error: None, Cause.TIERED_START)
         log.retain(
             now_ms, partition.deletion_limits().offloading.offset, urgent=urgent, config=self._total_limits()
         )
@@ -196,7 +197,7 @@ class TierRetention:
             return
         if for_room:
             # The callback ignores errors, because the log reports them itself.
-            record_deletion.delete_local(partition, end, lambda start, error: None, 0)
+            record_deletion.delete_local(partition, end, lambda start, error: None, 0, Cause.DISK_USAGE)
         else:
             log.retain(now_ms, end, urgent=urgent, config=self._local_limits(), by_write=True)
             partition.log_moved()
@@ -245,6 +246,14 @@ class TierRetention:
             if archive.trimmed(start, position) != archive:
                 trim = Trim(*archive.key, self._partition.leader_epoch, start, position)
                 yield wait(self._context.trims.add, trim)
+                config = self._partition.config
+                logger.info(
+                    "tiered records expired",
+                    partition=str(tp),
+                    start=start,
+                    retention_ms=config.retention_ms,
+                    retention_bytes=config.retention_bytes,
+                )
             self._has_failed = False
             failures.clear(JobKind.TIERED_RETENTION, tp)
         except Exception as error:
@@ -263,7 +272,8 @@ class TierRetention:
         partition, log = self._partition, self._partition.log
         config = self._total_limits()
         unsealed = sum(each.size for each in log.segments if each.base >= archive.end)
-        cutoff = expiry.cutoff_of(config, archive, now_ms=now_ms, unsealed_bytes=unsealed)
+        trusted_ms = now_ms - log.context.expiry_delay.lag_ms(config.retention_ms)
+        cutoff = expiry.cutoff_of(config, archive, now_ms=trusted_ms, unsealed_bytes=unsealed)
         first = yield from self._first_kept(archive, cutoff)
         # Delete nothing if the retention configs changed while the manifest was being read.
         if config is not self._total_limits():

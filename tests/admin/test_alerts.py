@@ -592,6 +592,30 @@ def test_records_that_a_config_has_deleted_raise_an_alert(watched):
     assert "(topics: 1)" in prometheus.fired("KbrokerConfigDeletedRecords")
 
 
+def test_timestamps_in_seconds_raise_an_alert_that_names_their_topic(watched):
+    broker, client, prometheus = watched({"log.retention.check.interval.ms": 100})
+    client.create("events", 3)
+    broker.produce("orders", "ordinary")
+
+    for partition in 0, 2:
+        broker.produce("events", "value", partition=partition, timestamp=int(time.time()))
+
+    expected = "Topic events has records whose timestamps were older than its retention when they arrived (partitions: 2)"
+    eventually(lambda: expected in prometheus.fired("KbrokerRecordsArriveExpired", of_cluster=True))
+
+
+def test_a_clock_that_jumps_raises_an_alert_until_it_is_corrected(watched, monkeypatch):
+    broker, _, prometheus = watched()
+    clock = broker.call(lambda node: node.services.clock)
+    wall_ms = clock.wall_ms
+
+    monkeypatch.setattr(clock, "wall_ms", lambda: wall_ms() + 2 * 86_400_000 + 500)
+
+    assert " is 2d 0h 0m 0s ahead " in prometheus.fired("KbrokerClockJumped")
+    monkeypatch.undo()
+    eventually(lambda: prometheus.is_quiet("KbrokerClockJumped"))
+
+
 def test_more_partitions_than_the_limit_of_series_raise_an_alert(watched):
     _, client, prometheus = watched({"kbroker.metrics.series.max": 2})
 

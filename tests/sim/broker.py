@@ -67,6 +67,7 @@ class SimBroker:
         self.error: Exception | None = None  # why the latest process ended by itself
         self.disk_seconds = DISK_SECONDS  # the longest time that work in a thread takes
         self.wall_skew_ms = 0
+        self.wall_jump_ms = 0  # a further skew, which ends with the process
         self.clock_rate = 1.0  # of the monotonic clock; read at each start
         self.observers: list[Callable[[SimBroker], None]] = []  # called after each event of the process
         self.lost_disks: list[SimDisk] = []  # as they were before each loss or damage
@@ -324,7 +325,10 @@ class SimBroker:
     # -- what `kbroker start` does around a Node
 
     def _build(self) -> Node:
-        clock = SimClock(self.process, rate=self.clock_rate, wall_skew_ms=lambda: self.wall_skew_ms)
+        self.wall_jump_ms = 0
+        clock = SimClock(
+            self.process, rate=self.clock_rate, wall_skew_ms=lambda: self.wall_skew_ms + self.wall_jump_ms
+        )
         self.disk.wall_ms = clock.wall_ms
         self.disk.kernel = self.threads.pool("journal-sync", 1)  # with the thread's delays and gates
         turn = Turn()

@@ -61,6 +61,7 @@ from kbroker.share.window import Window
 from kbroker.storage.checks import spot_checks
 from kbroker.storage.compaction import cleaner
 from kbroker.storage.derived import state as derived_state
+from kbroker.storage.expiry_delay import ExpiryDelay
 from kbroker.storage.flushing.unsynced import Unsynced
 from kbroker.storage.journal.files import JournalFiles
 from kbroker.storage.journal.segment_syncs import SegmentSyncs
@@ -105,6 +106,9 @@ def _wraps(defect: str, owner: object, name: str) -> Callable[[Wrapper], Wrapper
 def _returns(defect: str, owner: object, name: str, value: object) -> None:
     """Have a function do nothing, and return `value`."""
     DEFECTS[defect].append((owner, name, lambda *arguments, **named: value))
+
+
+_returns("clock-jump-counts-at-once", ExpiryDelay, "lag_ms", 0)
 
 
 @_wraps("answer-before-the-kernels-write", JournalFiles, "begin_write")

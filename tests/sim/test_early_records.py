@@ -22,6 +22,8 @@ OPTIONS = {
     "log.message.timestamp.after.max.ms": str(2 * DAY_MS),
     "log.segment.delete.delay.ms": "200",
     "log.retention.check.interval.ms": "500",
+    # These tests let time pass by changing the clocks and the timestamps. test_clock_jumps.py covers the delays.
+    "kbroker.retention.grace.ms": "0",
 }
 SMALL = {"internal_segment_bytes": 150}  # two batches each
 

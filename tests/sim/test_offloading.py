@@ -13,6 +13,7 @@ from kbroker.protocol.messages.own import DescribeRefusalsRequest, RestoreRecord
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.replication import record_deletion
 from kbroker.retention import deletions
+from kbroker.storage.expiry import Cause
 from tests.sim.backups import ask
 from tests.sim.cluster import SimCluster
 from tests.sim.replicated import create, refusal, replica, stored, until_in_sync
@@ -256,7 +257,7 @@ def test_an_offload_of_all_uploaded_records_during_a_backup_leaves_its_point_who
         load(sim, 1)
 
         def upload_after_offload(self, entries):
-            record_deletion.delete_local(partition, 3, lambda start, error: None, 0)
+            record_deletion.delete_local(partition, 3, lambda start, error: None, 0, Cause.DISK_USAGE)
             yield sleep(self._clock, 1)
             if is_uploaded_anew:
                 entries = [PartitionEntry(*each.key) for each in entries]

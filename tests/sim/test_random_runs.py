@@ -38,6 +38,7 @@ from tests.sim.runs.run import IDLE_SHARE, UNSYNCED_SHARE, WORK, Outcome, has_mo
         pytest.param("session-stays-at-a-former-leader", "fetch session stalls", marks=pytest.mark.long),
         pytest.param("open-transactions-shared", "uncommitted record acquired", marks=pytest.mark.long),
         pytest.param("deletion-waits-for-one-follower", "deletion lost", marks=pytest.mark.long),
+        pytest.param("clock-jump-counts-at-once", "record lost|record skipped", marks=pytest.mark.long),
     ],
 )
 def test_a_planted_defect_is_found_within_50_seeds(defect, harm):

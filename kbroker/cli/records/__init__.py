@@ -5,7 +5,7 @@ For `kbroker produce`:
 - `lines` reads stdin, and `stream` detects its encoding and converts UTF-16.
 - `sources` turns plain lines into record batches.
 - `json_lines` converts JSON lines, whose fields `json_fields` declares. `kcat_lines` parses the output of `kcat -J`.
-- `old_records` detects records that the topic's retention would delete at once.
+- `old_records` detects records that the topic's retention would delete early.
 
 For `kbroker consume`:
 

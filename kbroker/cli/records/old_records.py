@@ -1,8 +1,8 @@
-"""Keeps `kbroker produce` from reporting success for records that the topic's retention deletes at once.
+"""Keeps `kbroker produce` from reporting success for records that the topic's retention deletes early.
 
-A broker accepts a record of any age, and deletes its segment at the next retention check. A record that is only a little
-older than retention.ms is still sent and counted, because a source topic with the same configs has such records, and
-copying it must work. The command stops before a record that is older than any that such a topic would have.
+A broker accepts a record of any age, and deletes its segment within a day, or sooner on Kafka. A record that is only a
+little older than retention.ms is still sent and counted, because a source topic with the same configs has such records,
+and copying it must work. The command stops before a record that is older than any that such a topic would have.
 
 The topic's configs are read once, and only when a record has a timestamp in the past.
 """
@@ -55,7 +55,7 @@ class OldRecords:
         return BadLine(
             line,
             f"has a timestamp from {duration_text(now_ms - timestamp)} ago{unit}, but {self._retention}, so the "
-            f"record could be deleted at once. {self._advice}. To send them anyway, pass --allow-expired",
+            f"record could be deleted early. {self._advice}. To send them anyway, pass --allow-expired",
         )
 
     @property

@@ -6,7 +6,7 @@ depends on it. docs/internals/design-trash.md explains the design.
 - `trash` combines the kinds of content, which share a `folder`.
 - `topics` has the replicas of deleted topics, each with an `extent`. `markers` records the topics themselves.
 - `records` has the records that existing topics have deleted early. `expiry_check` compares them with the recent
-  `retentions`, and `saved_file` stores both lists.
+  `retentions`.
 - `offsets` has the offsets of deleted topics and groups, and `offsets_file` their format.
 - `reading` reads and checks the batches of kept segments.
 """

@@ -9,6 +9,7 @@ from kbroker.config import TopicConfig
 from kbroker.cooperative import Queue
 from kbroker.model import TopicPartition
 from kbroker.seams import Clock, Threads
+from kbroker.storage.expiry_delay import ExpiryDelay
 from kbroker.storage.health import DirectoryHealth
 from kbroker.storage.segments.index_cache import IndexCache
 from kbroker.storage.segments.lookup import SearchedLog
@@ -19,6 +20,7 @@ class _Context(Protocol):
     threads: Threads
     queue: Queue
     indexes: IndexCache
+    expiry_delay: ExpiryDelay
     alone: bool
 
 

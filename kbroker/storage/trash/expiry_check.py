@@ -2,6 +2,9 @@
 
 Every replica checks by its own clock, so followers also keep what a leader with a wrong clock has deleted. A follower's
 segments need not end where its leader's do, so the deleted part of a segment is checked like a segment of its own.
+
+A leader applies the delays of `ExpiryDelay`, as its retention does. A follower does not, because its write times and its
+stops differ from the leader's, and would make ordinary deletions look early.
 """
 
 from __future__ import annotations
@@ -36,6 +39,7 @@ class _Piece(NamedTuple):
     end: int
     size: int
     age_ms: int | None
+    segment: Segment
 
 
 def check(
@@ -55,9 +59,16 @@ def check(
         except (OSError, scan.Damaged):
             return Expired(start, start)
     total_bytes = sum(each.size for each in log.segments[count_below(log.segments, start) :])
-    sizes, ages = [each.size for each in pieces], [each.age_ms for each in pieces]
-    ends = [start, *(each.end for each in pieces)]
-    offsets = [ends[count_expired(each, sizes, ages, total_bytes)] for each in limits]
+    sizes, ends = [each.size for each in pieces], [start, *(each.end for each in pieces)]
+    offsets = []
+    for each in limits:
+        ages = (
+            piece.age_ms
+            if is_follower
+            else log.context.expiry_delay.age_ms(piece.age_ms, piece.segment, log.config, each.ms)
+            for piece in pieces
+        )
+        offsets.append(ends[count_expired(each, sizes, ages, total_bytes)])
     return Expired(min(offsets), offsets[0])
 
 
@@ -85,11 +96,11 @@ def _pieces(log: DeletingLog, start: int, end: int) -> Steps[list[_Piece]]:
         if not segment.timestamps_known:
             yield from lookup.load_indexes(log, segment, blocking)
         if (after := log.segment_list.end_of(number, log.end)) <= end:
-            pieces.append(_Piece(after, segment.size, log.segment_list.age_ms(number, now_ms)))
+            pieces.append(_Piece(after, segment.size, log.segment_list.age_ms(number, now_ms), segment))
             continue
         newest_ms, _ = yield from lookup.newest_below(log, segment, end, blocking)
         after, size = segment.boundary_of(end)  # the search has just loaded these headers
         if after > start:
             age_ms = now_ms - newest_ms if newest_ms >= 0 else log.segment_list.age_ms(number, now_ms)
-            pieces.append(_Piece(min(after, end), size, age_ms))
+            pieces.append(_Piece(min(after, end), size, age_ms, segment))
     return pieces

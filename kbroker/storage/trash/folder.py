@@ -7,8 +7,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from uuid import UUID
 
+from kbroker.storage.files.saved_file import SavedFile
+from kbroker.storage.files.text_files import replace_file
+
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk, Threads
+    from kbroker.storage.expiry_delay import ExpiryDelay
     from kbroker.storage.removal import Removals
 
 FOLDER = "trash"
@@ -45,7 +49,14 @@ class TrashFolder:
     """Creates and removes the folders inside the trash."""
 
     def __init__(
-        self, directory: str, *, disk: Disk, clock: Clock, threads: Threads, removals: Removals
+        self,
+        directory: str,
+        *,
+        disk: Disk,
+        clock: Clock,
+        threads: Threads,
+        removals: Removals,
+        delay: ExpiryDelay,
     ) -> None:
         self.path = f"{directory}/{FOLDER}"
         self.disk = disk
@@ -53,6 +64,8 @@ class TrashFolder:
         self.threads = threads
         self.removals = removals
         self.changes = 0
+        self._delay = delay
+        self._is_synced = False  # whether this process has made the trash folder durable
         # `connect_trash` in `retention/trash_keeper.py` replaces the following functions.
         self.keep_ms: Callable[[], int] = lambda: 0  # returns the broker's `kbroker.trash.keep.ms`
         # Returns how long the deletions of an existing topic are kept, which is 0 if they are final for any reason.
@@ -61,8 +74,12 @@ class TrashFolder:
         self.has_room: Callable[[int], bool] = lambda size_bytes: False
 
     def now_ms(self) -> int:
-        """Return the time by which items enter the trash and expire."""
+        """Return the time at which an item enters the trash."""
         return self.clock.wall_ms()
+
+    def expired_to_ms(self, keep_ms: int) -> int:
+        """Return the time up to which items with this keep time have expired. A jump of the clock counts only later."""
+        return self.now_ms() - self._delay.lag_ms(keep_ms) - keep_ms
 
     def changed(self) -> None:
         """Make the keeper read the items again."""
@@ -75,6 +92,19 @@ class TrashFolder:
             with suppress(FileExistsError):
                 self.disk.mkdir(each)
         return path
+
+    def saved_file(self, name: str, content: Callable[[], object], subfolder: str = "") -> SavedFile:
+        """Return a file of the trash that is saved durably. `subfolder` is created together with the file."""
+        path = f"{self.path}/{name}"
+
+        def replace(data: bytes) -> None:
+            self.create(subfolder)
+            if not self._is_synced:
+                self.disk.sync_dir(self.path.rpartition("/")[0])
+                self._is_synced = True
+            replace_file(self.disk, path, data, fsync=True)
+
+        return SavedFile(path, self.threads, content, replace)
 
     def discard(self, folder: str) -> None:
         """Remove a folder of files. It is renamed first, so that a crash cannot leave a part that looks complete."""

@@ -41,7 +41,6 @@ from kbroker.storage.expiry import Cause, limits_of
 from kbroker.storage.flushing.file_sync import sync_and_close
 from kbroker.storage.trash import retentions
 from kbroker.storage.trash.folder import Item
-from kbroker.storage.trash.saved_file import SavedFile
 
 if TYPE_CHECKING:
     from kbroker.seams import File
@@ -121,7 +120,7 @@ class EarlyRecords:
         self._folder = folder
         self._replicas: dict[Key, _Replica] = {}
         self._rises: dict[DeletingLog, _Rises] = {}
-        self.file = SavedFile(folder, FILE, self._content, subfolder=SUBFOLDER)
+        self.file = folder.saved_file(FILE, self._content, SUBFOLDER)
         self.retentions = retentions.RecentRetentions(folder)
         # Returns the offset below which a partition was purged. `connect_trash` replaces this function.
         self.purged_below: Callable[[Key], int] = lambda key: 0
@@ -182,8 +181,10 @@ class EarlyRecords:
         is_routine = cause is Cause.RETENTION and not self.retentions.longer(log)
         if is_routine or not self._keep_ms(log) or is_repartition_topic(log.tp.topic):
             cause = Cause.FINAL
-        elif cause is Cause.FINAL and not log.context.alone:
-            self.final_starts[key] = log.start
+        elif cause.is_final:
+            cause = Cause.FINAL
+            if not log.context.alone:
+                self.final_starts[key] = log.start
         if (rises := self._rises.get(log)) is not None:
             rises.ranges.append((before, log.start, cause))
         elif cause is not Cause.FINAL or key in self._replicas:

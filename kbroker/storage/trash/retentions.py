@@ -16,7 +16,6 @@ from uuid import UUID
 import msgspec
 
 from kbroker.storage.expiry import Limits, limits_of
-from kbroker.storage.trash.saved_file import SavedFile
 
 if TYPE_CHECKING:
     from kbroker.config import TopicConfig
@@ -39,7 +38,7 @@ class RecentRetentions:
 
     def __init__(self, folder: TrashFolder) -> None:
         self._folder = folder
-        self.file = SavedFile(folder, FILE, self._content)
+        self.file = folder.saved_file(FILE, self._content)
         self._current: dict[UUID, Limits] = {}
         self._earlier: _Earlier = {}
         # The limits of the last run, until a log of the topic that has records is opened.
@@ -83,7 +82,7 @@ class RecentRetentions:
                 self.file.changed()
 
     def _recent(self, log: DeletingLog) -> dict[Limits, int]:
-        since_ms = self._folder.now_ms() - log.config.kbroker_trash_keep_ms
+        since_ms = self._folder.expired_to_ms(log.config.kbroker_trash_keep_ms)
         return {limits: ms for limits, ms in self._earlier.get(log.topic_id, {}).items() if ms > since_ms}
 
     def longer(self, log: DeletingLog) -> list[Limits]:

@@ -14,6 +14,7 @@ from kbroker.storage.trash.records import EarlyRecords
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk, Threads
+    from kbroker.storage.expiry_delay import ExpiryDelay
     from kbroker.storage.removal import Removals
     from kbroker.storage.trash.topics import KeptTopics
 
@@ -25,9 +26,18 @@ class Trash:
     """The trash of one log directory. No method raises OSError, because the broker must work without the trash."""
 
     def __init__(
-        self, directory: str, *, disk: Disk, clock: Clock, threads: Threads, removals: Removals
+        self,
+        directory: str,
+        *,
+        disk: Disk,
+        clock: Clock,
+        threads: Threads,
+        removals: Removals,
+        delay: ExpiryDelay,
     ) -> None:
-        self.folder = TrashFolder(directory, disk=disk, clock=clock, threads=threads, removals=removals)
+        self.folder = TrashFolder(
+            directory, disk=disk, clock=clock, threads=threads, removals=removals, delay=delay
+        )
         self._deleted: KeptTopics | None = None
         self.early = EarlyRecords(self.folder)
         self.offsets = KeptOffsets(self.folder)

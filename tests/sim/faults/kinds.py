@@ -19,6 +19,7 @@ GROUPS: dict[str, dict[str, Callable[[Strike], Awaitable[bool]]]] = {
         "power cut of all": processes.power_cut_of_all,
         "power cut with a torn write": processes.torn_write,
         "skewed clock": processes.skew_clock,
+        "clock jump": processes.jump_clock,
         "missed tombstone": processes.miss_tombstone,
     },
     "network": {

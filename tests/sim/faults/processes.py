@@ -11,6 +11,8 @@ from tests.sim.runs.stage import TABLE
 from tests.sim.world.scheduler import require
 
 SKEW_MS_MAX = 30 * 60_000  # brokers refuse timestamps that are an hour ahead
+# A jump exceeds the retention of the topic "events", but not the day after which a broker forgets a producer.
+JUMP_MS = 4 * 3_600_000, 20 * 3_600_000
 # The first round of compaction removes a deleted key's value, and a later one its tombstone.
 COMPACTION_ROUNDS = 3
 
@@ -71,6 +73,18 @@ async def skew_clock(strike: Strike) -> bool:
     victim.clock_rate = strike.random.uniform(0.95, 1.05)
     strike.sim.log.note(victim.name, f"clock is off by {victim.wall_skew_ms} ms")
     return victim.serving
+
+
+async def jump_clock(strike: Strike) -> bool:
+    """Set a running broker's clock far ahead for a while. Its retention must not delete anything because of that."""
+    victim = strike.victim
+    if not victim.serving:
+        return False
+    victim.wall_jump_ms = strike.random.randint(*JUMP_MS)
+    strike.sim.log.note(victim.name, f"clock jumps ahead by {victim.wall_jump_ms} ms")
+    await strike.last()
+    victim.wall_jump_ms = 0
+    return True
 
 
 async def miss_tombstone(strike: Strike) -> bool:

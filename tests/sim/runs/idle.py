@@ -1,8 +1,8 @@
 """The idle period at the end of some random runs: days pass without a request, and the same clients then continue.
 
 Simulating days of heartbeats would take hours. The wall clocks of all brokers and clients therefore jump ahead, which
-expires producers, transactional ids and records. Sessions expire on the monotonic clock, within the few seconds that
-the clients stay silent. `ErrorCheck` watches all responses from then on.
+expires producers, transactional ids and, after a short delay, records. Sessions expire on the monotonic clock, within the
+few seconds that the clients stay silent. `ErrorCheck` watches all responses from then on.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from random import Random
 from unittest.mock import patch
 
+from kbroker.config import ResourceType
 from kbroker.server import fetch_sessions
 from tests.sim.checks.errors import ErrorCheck
 from tests.sim.runs.stage import Stage, Workload
@@ -25,6 +26,7 @@ OPTIONS = {
     "transaction.remove.expired.transaction.cleanup.interval.ms": "3000",
 }
 EMPTIED_TOPIC = "events"
+GRACE_MS = 1000
 SILENT_SECONDS = 6.0  # the longest session of a group member
 STABLE_SECONDS = 0.5  # further silence, in which all brokers learn of the last change of a leader
 FETCH_SESSION_SECONDS = 5.0
@@ -41,6 +43,7 @@ def pass_days(stage: Stage, workloads: list[Workload], random: Random) -> list[W
     sim, days = stage.sim, random.choice(IDLE_DAYS)
     applications = [each for each in workloads if not each.is_admin]
     sim.wait(sim.client.set_config(EMPTIED_TOPIC, "retention.ms", str(DAY_MS)))
+    sim.wait(sim.client.set_config("", "kbroker.retention.grace.ms", str(GRACE_MS), kind=ResourceType.BROKER))
     for (topic, _), history in stage.replicas.histories.items():
         if topic == EMPTIED_TOPIC:
             history.deleted_before = history.end

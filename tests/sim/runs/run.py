@@ -84,7 +84,7 @@ COMPACTED = {
 }
 # Partitions, replicas and config, by topic.
 TOPICS = {
-    "events": (2, 3, {"internal.segment.bytes": "1000"}),
+    "events": (2, 3, {"internal.segment.bytes": "1000", "retention.ms": str(2 * 3_600_000)}),
     "table": (1, 3, COMPACTED),
     "ledger": (1, 3, {"internal.segment.bytes": "1000"}),
     "accounts": (1, 3, COMPACTED),

@@ -1,4 +1,4 @@
-"""`SavedFile`: a small file of the trash that a thread rewrites after the state in memory has changed."""
+"""`SavedFile`: a small file that a thread rewrites after the state in memory has changed."""
 
 from __future__ import annotations
 
@@ -11,26 +11,25 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from kbroker.observe import logs
-from kbroker.storage.files.text_files import replace_file
 
 if TYPE_CHECKING:
     from kbroker.cooperative import Done
-    from kbroker.storage.trash.folder import TrashFolder
+    from kbroker.seams import Threads
 
 logger = logs.get_logger("storage")
 
 
 class SavedFile:
-    """Saves `content()` as JSON, atomically and durably. All changes made during one write share the next write."""
+    """Saves `content()` as JSON. All changes made during one write share the next write, and a failure is only logged."""
 
     def __init__(
-        self, folder: TrashFolder, name: str, content: Callable[[], object], *, subfolder: str = ""
+        self, path: str, threads: Threads, content: Callable[[], object], replace: Callable[[bytes], None]
     ) -> None:
-        """`subfolder` is a folder of the trash that is created together with the file."""
-        self._folder = folder
-        self._subfolder = subfolder
+        """`replace` replaces the file at `path` atomically. It may block, and may raise OSError."""
+        self.path = path
+        self._threads = threads
         self._content = content
-        self.path = f"{folder.path}/{name}"
+        self._replace = replace
         self._changes = 0
         self._saved = 0  # the value of `_changes` that the file has
         self._lock = allocate_lock()  # `save_now` may overtake a write in a thread
@@ -54,7 +53,7 @@ class SavedFile:
         waiting, self._waiting, self._is_writing = self._waiting, [], True
         if self.is_behind:
             write = partial(self._write, self._changes, msgspec.json.encode(self._content()))
-            self._folder.threads.run(write, partial(self._written, waiting))
+            self._threads.run(write, partial(self._written, waiting))
         else:
             self._written(waiting, None, None)
 
@@ -65,19 +64,14 @@ class SavedFile:
                 self._write(self._changes, msgspec.json.encode(self._content()))
 
     def _write(self, changes: int, data: bytes) -> None:
-        disk = self._folder.disk
         with self._lock:
-            if changes <= self._saved:
-                return
-            self._folder.create(self._subfolder)
-            if not self._saved:  # the trash folder may be new
-                disk.sync_dir(self._folder.path.rpartition("/")[0])
-            replace_file(disk, self.path, data, fsync=True)
-            self._saved = changes
+            if changes > self._saved:
+                self._replace(data)
+                self._saved = changes
 
     def _written(self, waiting: list[Done], _: None, error: BaseException | None) -> None:
         if error is not None and not self._has_failed:
-            logger.warning("file of the trash not saved", file=self.path, error=str(error))
+            logger.warning("file not saved", file=self.path, error=str(error))
         self._is_writing, self._has_failed = False, error is not None
         if self._waiting:
             self.save()
