@@ -15,12 +15,16 @@ from kbroker.client.connection import Connection
 from kbroker.client.preview import retention
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.messages.list_offsets import ListOffsetsRequest
+from kbroker.protocol.messages.trash import DescribeTrashRequest
 from kbroker.testing import Broker
 from tests.cli.conftest import on_terminal
 from tests.support.acls import AUTHORIZER
 
 DAY_MS = 86_400_000
 EXPIRE = "will expire, and be deleted once their whole segment has expired"
+EXPIRE_BY_AGE = (
+    f"{EXPIRE}; records from a recent backfill or replica move stay longer, usually for up to a day"
+)
 
 
 @pytest.fixture
@@ -58,12 +62,12 @@ def warnings_of(done):
         (
             {},
             "-c retention.ms=604800",
-            f"retention.ms changes from 3 d to 10 min 5 s; about 4 of 10 records {EXPIRE}",
+            f"retention.ms changes from 3 d to 10 min 5 s; about 4 of 10 records {EXPIRE_BY_AGE}",
         ),
         (
             {"retention_ms": -1},
             "-c retention.ms=3d",
-            f"retention.ms changes from unlimited to 3 d; about 1 of 10 records {EXPIRE}",
+            f"retention.ms changes from unlimited to 3 d; about 1 of 10 records {EXPIRE_BY_AGE}",
         ),
         (
             {"retention_ms": -1},
@@ -74,7 +78,18 @@ def warnings_of(done):
         (
             {"retention_ms": -1},
             "--unset retention.ms",
-            f"retention.ms changes from unlimited to 3 d; about 1 of 10 records {EXPIRE}",
+            f"retention.ms changes from unlimited to 3 d; about 1 of 10 records {EXPIRE_BY_AGE}",
+        ),
+        (
+            {"cleanup_policy": "compact,delete"},
+            "-c retention.ms=1d",
+            f"retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE}",
+        ),
+        (
+            {},
+            "-c retention.ms=1d -c retention.bytes=3KiB",
+            "retention.ms changes from 3 d to 1 d, retention.bytes changes from unlimited to 3.0 KiB; "
+            f"about 7 of 10 records {EXPIRE}",
         ),
         (
             {},
@@ -85,7 +100,7 @@ def warnings_of(done):
             {"cleanup_policy": "compact"},
             "--unset cleanup.policy",
             "cleanup.policy changes from compact to delete, so retention.ms of 3 d applies; "
-            f"about 1 of 10 records {EXPIRE}",
+            f"about 1 of 10 records {EXPIRE_BY_AGE}",
         ),
         (
             {},
@@ -103,7 +118,7 @@ def warnings_of(done):
             {"kbroker_retention_suspended": "true"},
             "--unset kbroker.retention.suspended",
             "kbroker.retention.suspended changes from true to false, so retention.ms of 3 d applies; "
-            f"about 1 of 10 records {EXPIRE}",
+            f"about 1 of 10 records {EXPIRE_BY_AGE}",
         ),
     ],
 )
@@ -113,6 +128,20 @@ def test_a_script_is_warned_of_the_records_that_a_change_deletes(broker, run, co
     done = run(f"topic alter orders {change}")
 
     assert ("altered orders\n", [f"topic orders: {warning}"]) == (done.out, warnings_of(done))
+
+
+def test_no_delay_is_promised_for_a_broker_that_has_none(broker, run, monkeypatch):
+    fill(broker)
+    offers = Connection.offers
+    monkeypatch.setattr(
+        Connection, "offers", lambda self, api: api is not DescribeTrashRequest and offers(self, api)
+    )
+
+    done = run("topic alter orders -c retention.ms=1d")
+
+    assert [
+        f"topic orders: retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE}"
+    ] == warnings_of(done)
 
 
 def test_a_change_that_deletes_nothing_has_no_warning(broker, run):
@@ -149,8 +178,8 @@ def test_a_brokers_default_affects_the_topics_without_a_config_of_their_own(brok
     fill(broker, "own", retention_ms=-1)
 
     assert [
-        f"topic a: retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE}",
-        f"2 more topics: about 8 of 20 records {EXPIRE}",
+        f"topic a: retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE_BY_AGE}",
+        f"2 more topics: about 8 of 20 records {EXPIRE_BY_AGE}",
     ] == warnings_of(run(f"config set broker {name} log.retention.ms=1d"))
 
 
@@ -160,7 +189,7 @@ def test_a_brokers_own_default_hides_that_of_all_until_it_is_unset(broker, run):
 
     assert [] == warnings_of(run("config set broker '' log.retention.ms=1d"))
     assert [
-        f"topic orders: retention.ms changes from 30 d to 1 d; about 4 of 10 records {EXPIRE}"
+        f"topic orders: retention.ms changes from 30 d to 1 d; about 4 of 10 records {EXPIRE_BY_AGE}"
     ] == warnings_of(run("config set broker 0 --unset log.retention.ms"))
 
 
@@ -228,7 +257,7 @@ def test_an_import_takes_units_and_warns_also_in_a_dry_run(broker, run, tmp_path
     (file := tmp_path / "cluster.json").write_text(
         json.dumps({"format": 1, "topics": [topic], "quotas": [quota]})
     )
-    warning = f"topic orders: retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE}"
+    warning = f"topic orders: retention.ms changes from 3 d to 1 d; about 4 of 10 records {EXPIRE_BY_AGE}"
 
     assert [warning] == run(f"import {file} --alter-existing --dry-run -o json").json["warnings"]
     assert [warning] == warnings_of(run(f"import {file} --alter-existing"))

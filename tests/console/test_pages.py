@@ -210,7 +210,8 @@ def test_a_shorter_retention_is_confirmed_with_both_durations_and_the_records_th
     assert f"Set retention.ms of {topic} to 604800 (10 min 5 s)?" in page
     assert (
         "changes from 7 d to 10 min 5 s; about 1 of 2 records will expire, "
-        "and be deleted once their whole segment has expired." in page
+        "and be deleted once their whole segment has expired; records from a recent backfill or replica move "
+        "stay longer, usually for up to a day." in page
     )
 
 

@@ -14,6 +14,7 @@ A search by time in a tiered partition can wait for an unreachable bucket, so a 
 
 The counts are estimates. Brokers delete whole segments, so some records stay longer, and compaction and transaction
 markers leave offsets without a record. Compaction's share is unknown without reading every key: it gets an upper bound.
+Only a broker knows when it wrote a segment, so the records whose expiry it delays are mentioned, but not counted.
 
 Invariants: nothing is changed here. A failed lookup, as for a missing ACL, is reported as a possible loss and is
 never raised, because lowering the retention is also the fix for a cluster with a full disk.
@@ -47,6 +48,7 @@ from kbroker.protocol.messages.configs import (
     DescribeConfigsResourceResult,
 )
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
+from kbroker.protocol.messages.trash import DescribeTrashRequest
 from kbroker.text.sizes import counted
 
 # The number of topics whose losses are listed individually. A change of the brokers' default may affect thousands of
@@ -88,6 +90,7 @@ class _Cut(NamedTuple):
     changes: str  # the old and new values, in words
     limits: _Limits  # the new limits, with infinity for each limit that is not lowered
     is_tiered: bool
+    is_compacted: bool  # after the change
 
     @property
     def compacted_age_ms(self) -> float:
@@ -99,6 +102,9 @@ class _Count(NamedTuple):
 
     total: int
     deleted: int
+    delayable: (
+        int  # the part of `deleted` that a broker keeps for a while if it has written them only recently
+    )
     compacted: int  # an upper bound on the records that compaction would remove
     unsearched: int  # the part of `total` whose age was not looked up
     unknown_partitions: int
@@ -353,7 +359,14 @@ def _cut(tps: list[PartitionKey], before: _Policy, after: _Policy) -> _Cut | Non
     for key, limit in (("retention.ms", limits.age_ms), ("retention.bytes", limits.size_bytes)):
         if limit < inf and before[key] == after[key]:
             changes += f", so {key} of {_value_in_words(key, after[key])} applies"
-    return _Cut(tps[0][0], tps, changes, limits, is_tiered=before.get(REMOTE_STORAGE_ENABLE, False))
+    return _Cut(
+        tps[0][0],
+        tps,
+        changes,
+        limits,
+        is_tiered=before.get(REMOTE_STORAGE_ENABLE, False),
+        is_compacted="compact" in after["cleanup.policy"],
+    )
 
 
 def _fallen(before: _Policy, after: _Policy) -> _Limits | None:
@@ -400,13 +413,17 @@ async def _count(cluster: Cluster, cuts: Sequence[_Cut], *, search_tiered: bool)
         cluster, [(cut, cut.compacted_age_ms) for cut in cuts], starts, ends, skipped
     )
     by_size = await _beyond_size(cluster, cuts, starts, ends)
+    # The brokers that delay expiry are those that have a trash. Apache Kafka has neither.
+    has_delay = any(by_age.values()) and (await cluster.any()).offers(DescribeTrashRequest)
     counts = []
     for cut in cuts:
         known = [tp for tp in cut.tps if tp in by_age and tp in by_compaction and tp in by_size]
+        is_delayable = has_delay and not (cut.is_tiered or cut.is_compacted)
         counts.append(
             _Count(
                 total=sum(ends[tp] - starts[tp] for tp in known),
                 deleted=sum(max(by_age[tp], by_size[tp]) for tp in known),
+                delayable=sum(max(by_age[tp] - by_size[tp], 0) for tp in known) if is_delayable else 0,
                 compacted=sum(by_compaction[tp] for tp in known),
                 unsearched=sum(ends[tp] - starts[tp] for tp in known if tp in skipped),
                 unknown_partitions=len(cut.tps) - len(known),
@@ -506,6 +523,8 @@ def _count_in_words(count: _Count) -> Iterator[str]:
     records = counted(count.total, "record")
     if count.deleted:
         yield f"about {count.deleted:,} of {records} will expire, and be deleted once their whole segment has expired"
+    if count.delayable:
+        yield "records from a recent backfill or replica move stay longer, usually for up to a day"
     if count.compacted > count.deleted:
         yield f"compaction may delete up to {count.compacted:,} of {records}, and keeps only the latest value of each key"
     if count.unsearched:

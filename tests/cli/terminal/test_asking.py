@@ -178,7 +178,8 @@ def test_a_shorter_retention_is_asked_about_with_both_durations_and_the_records_
         assert code == ended(one, terminal)
     assert [
         f"warning: topic {topic}: retention.ms changes from 7 d to 10 min 5 s; about 2 of 2 records "
-        "will expire, and be deleted once their whole segment has expired",
+        "will expire, and be deleted once their whole segment has expired; "
+        "records from a recent backfill or replica move stay longer, usually for up to a day",
         f"cluster {broker.bootstrap_servers} (from KBROKER_BOOTSTRAP): apply this change? [y/N]: ",
     ] == screen.splitlines()
     assert f"{retention_ms}\n" == cli("config", "get", "topic", topic, "retention.ms").out
