@@ -231,7 +231,8 @@ def test_only_own_repartition_topics_and_a_mirrors_offsets_are_exempt_from_losse
     raw_groups.join(client, "ap").commit_all(offsets)
     raw_groups.commit(client, "app", offsets)
     raw_groups.commit(client, "kbroker-mirror", {("orders", 0): 0})
-    with Queue(Endpoint(broker.bootstrap_servers), "jobs"):
+    with Queue(Endpoint(broker.bootstrap_servers), "jobs") as queue:
+        queue.worker().leave()  # makes the group a share group
         reset = ["group", "reset-offsets", "jobs", "-t", "copy", "-t", "orders", "--to", "0", "--execute"]
         assert 0 == CliRunner().invoke(main, [*reset, "-b", broker.bootstrap_servers]).exit_code
 
