@@ -101,6 +101,9 @@ class ExpiryDelay:
             return 0
         if retention_ms < 0 or not self._grace_ms():
             return 0
+        now_ms = wall_ms - self.lag_ms(retention_ms)
+        if segment.max_timestamp >= now_ms - retention_ms:
+            return 0
         try:
             written_ms = segment.written_ms() or wall_ms
         except OSError:
@@ -109,9 +112,7 @@ class ExpiryDelay:
         if segment.max_timestamp >= PLAUSIBLE_TIMESTAMP_MIN:
             hold_ms = self._delay_ms(written_ms - segment.max_timestamp - retention_ms, retention_ms)
         # A write time far in the future comes from a clock that has been corrected since.
-        if hold_ms <= 0 or written_ms >= wall_ms + hold_ms:
-            return 0
-        return hold_ms if wall_ms - self.lag_ms(retention_ms) < written_ms + hold_ms else 0
+        return hold_ms if hold_ms > 0 and now_ms - hold_ms < written_ms < wall_ms + hold_ms else 0
 
     # -- Rule 2: time that the broker did not see
 

@@ -68,6 +68,17 @@ def test_records_and_offsets_outlive_the_jump_until_the_delay_ends_and_the_log_s
         assert "deleted by the leader" in reasons["broker 1"]
 
 
+def test_a_leader_with_too_few_in_sync_replicas_delays_expiry_too():
+    with cluster(3, **{"min.insync.replicas": 3}) as sim:
+        write(sim, b"a")
+        sim.stop(sim[2])
+        sim.until(lambda: replica(sim[0]).leading.shortage)
+
+        jump(sim, 30 * DAY_MS, sim[0])
+
+        assert 0 == replica(sim[0]).log.start
+
+
 @pytest.mark.parametrize("size, voters, start", [(1, 0, 0), (1, 1, 0), (3, 3, 1)])
 def test_a_stop_of_two_hours_is_a_gap_only_for_a_broker_without_peers(size, voters, start):
     with cluster(size, voters, retention_ms=HOUR_MS) as sim:

@@ -144,11 +144,14 @@ def test_a_full_disk_and_the_option_end_a_delay(cause, end):
     machine = Machine()
     machine.write(timestamp=1 if cause == "timestamp" else None)
     machine.clock.skew_ms = 30 * DAY * (cause == "clock")
-    assert 1 == machine.left_after()
+    assert 1 == machine.left_after(urgent=True)  # as when too few replicas are in sync
 
-    machine.grace_ms *= end != "option"
+    if end == "option":
+        machine.grace_ms = 0
+    else:
+        machine.disk.free_bytes = lambda path: 0
 
-    assert 0 == machine.left_after(urgent=end == "full disk")
+    assert 0 == machine.left_after(urgent=True)
 
 
 def test_a_steady_producer_with_wrong_timestamps_keeps_one_to_two_retentions():
@@ -258,6 +261,15 @@ def test_a_jump_of_the_clock_counts_only_after_the_delay(retention_ms, age_ms, j
     machine.wait(0)
 
     machine.assert_deleted_after(stays_ms)
+
+
+def test_a_right_timestamp_is_not_blamed_for_a_clock_that_has_jumped():
+    machine = Machine()
+    machine.clock.skew_ms = 30 * DAY
+
+    machine.write()
+
+    assert (1, False) == (machine.left_after(), machine.log.is_held)
 
 
 def test_a_jump_does_not_end_a_hold():
