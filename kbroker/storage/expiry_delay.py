@@ -105,9 +105,11 @@ class ExpiryDelay:
         if segment.max_timestamp >= now_ms - retention_ms:
             return 0
         try:
-            written_ms = segment.written_ms() or wall_ms
+            written_ms = segment.written_ms()
         except OSError:
             return 0
+        if written_ms is None:  # the last batch is still in the write buffer
+            written_ms = wall_ms
         hold_ms = retention_ms
         if segment.max_timestamp >= PLAUSIBLE_TIMESTAMP_MIN:
             hold_ms = self._delay_ms(written_ms - segment.max_timestamp - retention_ms, retention_ms)

@@ -205,6 +205,14 @@ def test_a_segment_whose_write_time_cannot_be_read_is_not_held():
         assert 0 == machine.left_after()
 
 
+def test_a_file_whose_modification_time_is_zero_is_not_held():
+    machine = Machine()
+    machine.write(timestamp=1)
+
+    with patch.object(machine.disk, "modified_ms", return_value=0):
+        assert 0 == machine.left_after()
+
+
 def test_a_batch_that_is_still_in_the_write_buffer_is_held():
     machine = Machine()
     machine.broker.make_journal()
