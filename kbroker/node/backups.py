@@ -199,6 +199,7 @@ def new_tiering(
         clock=directory.clock,
         threads=directory.threads,
         queue=directory.queue,
+        expiry_delay=directory.expiry_delay,
     )
 
 

@@ -9,6 +9,7 @@ from kbroker.cluster.state import ClusterState
 from kbroker.config import Settings
 from kbroker.cooperative import Queue
 from kbroker.seams import Clock, Threads
+from kbroker.storage.expiry_delay import ExpiryDelay
 from kbroker.tiering.evidence import Evidence
 from kbroker.tiering.point_ends import PointEnds
 from kbroker.tiering.reads import ArchiveReads
@@ -29,3 +30,4 @@ class TieringContext:
     reads: ArchiveReads
     evidence: Evidence
     point_ends: PointEnds
+    expiry_delay: ExpiryDelay

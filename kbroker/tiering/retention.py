@@ -272,7 +272,7 @@ class TierRetention:
         partition, log = self._partition, self._partition.log
         config = self._total_limits()
         unsealed = sum(each.size for each in log.segments if each.base >= archive.end)
-        trusted_ms = now_ms - log.context.expiry_delay.lag_ms(config.retention_ms)
+        trusted_ms = now_ms - self._context.expiry_delay.lag_ms(config.retention_ms)
         cutoff = expiry.cutoff_of(config, archive, now_ms=trusted_ms, unsealed_bytes=unsealed)
         first = yield from self._first_kept(archive, cutoff)
         # Delete nothing if the retention configs changed while the manifest was being read.

@@ -11,6 +11,7 @@ from kbroker.config import Settings
 from kbroker.cooperative import JobGroup, Queue, Steps
 from kbroker.replication.partition import Partition
 from kbroker.seams import Clock, Threads
+from kbroker.storage.expiry_delay import ExpiryDelay
 from kbroker.tiering.context import TieringContext
 from kbroker.tiering.evidence import Evidence
 from kbroker.tiering.point_ends import MANIFESTS_AT_ONCE, PointEnds
@@ -35,6 +36,7 @@ class Tiering:
         clock: Clock,
         threads: Threads,
         queue: Queue,
+        expiry_delay: ExpiryDelay,
     ) -> None:
         self._jobs = JobGroup(queue)
         pool = threads.pool("archive-expiry", RETENTION_THREADS, low_priority=True)
@@ -64,7 +66,7 @@ class Tiering:
             queue=queue,
         )
         self._context = TieringContext(
-            store, trims, state, settings, clock, pool, queue, reads, evidence, ends
+            store, trims, state, settings, clock, pool, queue, reads, evidence, ends, expiry_delay
         )
 
     def tier_of(self, partition: Partition) -> PartitionTier:
