@@ -611,7 +611,7 @@ def test_one_step_of_expiry_checks_fewer_groups_if_they_have_many_offsets(monkey
     monkeypatch.setattr(coordinator, "OFFSETS_PER_SLICE", 15)
     looked: list[str] = []
     monkeypatch.setattr(
-        GroupShard, "expire", lambda shard, hosted, retention_ms: looked.append(hosted.group.group_id)
+        GroupShard, "expire", lambda shard, hosted, *times_ms: looked.append(hosted.group.group_id)
     )
 
     house.clock.advance(10 * MINUTE_MS)
