@@ -25,7 +25,6 @@ The subfolders use these connections:
 - `producing/` writes records, and `consuming/` reads them.
 - `decoding/` makes keys and values readable, and `schemas/` is the client of a schema registry.
 - `search/` browses and filters a topic's records.
-- `loss_advice` describes the records that a group has lost, and asks the trash for them.
 - `progress/` computes a group's lag and status, and resets its offsets. `resending/` resends a share group's
   dead-lettered records.
 - `monitoring/` evaluates a cluster's health, write rates, connected clients and open transactions.

@@ -217,7 +217,7 @@ def test_a_loss_is_on_the_overview_and_the_commands_on_its_page_restore_and_acce
         ]
         subprocess.run(emptying, check=True, capture_output=True, stdin=subprocess.DEVNULL, timeout=LIMIT_S)
         with console(
-            broker.bootstrap_servers, limits=PATIENT | {"client.loss_advice:TRASH_SECONDS": 30}
+            broker.bootstrap_servers, limits=PATIENT | {"client.trash.group_losses:TRASH_SECONDS": 30}
         ) as running:
             visitor = Visitor.with_link(running.link)
             overview, page = visitor.get("/"), visitor.get("/groups/stopped")

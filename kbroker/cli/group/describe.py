@@ -46,11 +46,11 @@ if TYPE_CHECKING:
     from kbroker.client.admin.group_kinds import Description
     from kbroker.client.admin.share_retries import Retries
     from kbroker.client.cluster import Cluster
-    from kbroker.client.loss_advice import Loss
     from kbroker.client.progress.dead_letters import DeadLetters
     from kbroker.client.progress.group_status import GroupStatus
     from kbroker.client.progress.group_watch import GroupWatch
     from kbroker.client.progress.unread import Budget
+    from kbroker.client.trash.group_losses import Loss
     from kbroker.model import PartitionKey
     from kbroker.protocol.messages.own import PartitionExpiredLocks, WaitingRetries
 
@@ -191,7 +191,7 @@ async def describe(session: Session, group: str, watch: bool, wants_time_lag: bo
 async def _losses(cluster: Cluster, group_status: GroupStatus | None) -> list[Loss]:
     if not (group_status and group_status.lost):
         return []
-    from kbroker.client.loss_advice import losses_of
+    from kbroker.client.trash.group_losses import losses_of
 
     return await losses_of(cluster, group_status)
 

@@ -21,7 +21,7 @@ from kbroker.client.progress.group_status import (
 from kbroker.text.sizes import counted, duration_text
 
 if TYPE_CHECKING:
-    from kbroker.client.loss_advice import Loss
+    from kbroker.client.trash.group_losses import Loss
 
 # A lag that changes by fewer offsets per second than this is reported as steady.
 STEADY_RATE_MAX = 0.05
@@ -115,8 +115,8 @@ def explain_losses(
     group: GroupStatus, losses: Sequence[Loss], commands: ClusterCommands, *, err: bool
 ) -> None:
     """Report the records that were deleted unread, how to get them back, and how the group can continue."""
-    from kbroker.client.loss_advice import resuming_words
     from kbroker.client.trash.deletions import restore_command
+    from kbroker.client.trash.group_losses import resuming_words
 
     shown = losses[:EXPLAINED_MAX]
     if not err:

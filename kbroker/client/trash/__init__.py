@@ -5,4 +5,5 @@
 - `deletions` says whether the trash would keep a deletion, and writes the command that undoes it.
 - `undo` words that for the prompt before a deletion, and checks afterwards what the trash has kept.
 - `purging` makes a deletion final.
+- `group_losses` describes the records that a group has lost, and finds those that the trash still has.
 """

@@ -15,7 +15,6 @@ from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.admin.groups import describe_group, list_groups
 from kbroker.client.admin.share_retries import Retries, retries_of
 from kbroker.client.errors import ClientError
-from kbroker.client.loss_advice import losses_of, resuming_words
 from kbroker.client.monitoring.open_transactions import Hold, holds
 from kbroker.client.progress.dead_letters import (
     DeadLetters,
@@ -35,6 +34,7 @@ from kbroker.client.progress.group_status import (
 from kbroker.client.progress.lag import lags_of, progress_of
 from kbroker.client.resending import receipts
 from kbroker.client.resending.trust import Targets
+from kbroker.client.trash.group_losses import losses_of, resuming_words
 from kbroker.console.attention import Named
 from kbroker.console.page import Missing, Page
 from kbroker.console.pages.selection import decoder_of

@@ -7,12 +7,12 @@ import shlex
 import pytest
 
 from kbroker.cli.group.hints import explain_group
-from kbroker.client import loss_advice
 from kbroker.client.admin.group_kinds import Description
 from kbroker.client.commands import ClusterCommands
 from kbroker.client.connection import Connection
 from kbroker.client.progress.group_status import GroupStatus, PartitionStatus, Status
 from kbroker.client.progress.lag import Progress
+from kbroker.client.trash import group_losses
 from kbroker.protocol.messages.trash import DescribeTrashRequest
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def broker(monkeypatch):
-    monkeypatch.setattr(loss_advice, "TRASH_SECONDS", LIMIT_S)
+    monkeypatch.setattr(group_losses, "TRASH_SECONDS", LIMIT_S)
     with Broker({"kbroker.trash.keep.ms": 3_600_000, "log.retention.check.interval.ms": 50}) as running:
         yield running
 
