@@ -57,4 +57,5 @@ def _expect(services: Services, topic: TrashedTopic, *, may_be_empty: bool = Tru
         sizes={tp.partition: 0 for tp in partitions if opened.partitions.get(tp) == topic.id},
         is_empty=is_empty,
         watermark_of=lambda tp: directory.checkpoints.watermarks.get(tp, 0),
+        at_startup=True,
     )

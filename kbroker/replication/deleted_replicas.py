@@ -26,6 +26,7 @@ def keep_replicas(
     sizes: Mapping[int, int],
     is_empty: Callable[[TopicPartition], bool],
     watermark_of: Callable[[TopicPartition], int],
+    at_startup: bool = False,
 ) -> None:
     """Have the trash keep a topic's logs when they are deleted, if it has room.
 
@@ -42,4 +43,6 @@ def keep_replicas(
     if limits or empty:
         trash = directory.trash
         has_room = limits and trash.folder.has_room(sum(sizes.values()) + FOLDER_BYTES * len(sizes))
-        trash.deleted.expect(topic.id, limits if has_room else {}, empty, directory.health.reserve)
+        trash.deleted.expect(
+            topic.id, limits if has_room else {}, empty, directory.health.reserve, at_startup=at_startup
+        )

@@ -9,6 +9,7 @@ from kbroker.cli.trash import restore
 from kbroker.client.producing.topic_writer import TopicWriter
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.protocol.records import build_batch, record
+from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 from tests.sim.commands import Command, running_commands
 from tests.sim.replicated import create, until_in_sync, write
@@ -53,6 +54,44 @@ def follow_advice_and_restore(sim):
     sim.wait(sim.client.delete_topic("copy"))
     assert "" == run_restore(sim, "copy").error
     assert VALUES == sim.wait(sim.client.values("copy"))
+
+
+def test_a_copy_from_an_older_disk_is_not_taken_for_complete():
+    with cluster((0, 1)) as sim:
+        fill(sim, VALUES[:4])
+        older = sim[1].copy_disk()
+        fill(sim, VALUES[4:])
+        delete(sim)
+        sim.stop(sim[1])
+        sim[1].restore(older)
+        sim[1].remove("cluster")
+        for _ in range(2):  # the second startup finds the copy in the trash
+            sim.start(sim[1])
+            sim.run(1)
+            sim.stop(sim[1])
+        sim.start(sim[1])
+        sim.stop(sim[0])
+
+        assert "any records from offset 4 on are missing" in run_restore(sim).error
+
+        sim.start(sim[0])
+        assert "" == run_restore(sim).error
+        assert VALUES == sim.wait(sim.client.values("t"))
+
+
+def test_an_old_segment_that_a_power_cut_brings_back_does_not_hide_the_next_one():
+    with cluster((0, 1)) as sim:
+        fill(sim)
+        first = sim[0].read(f"t-0/{0:020}.log")
+        sim.wait(sim.client.delete_records("t", 0, 8))
+        sim.run(1)
+        delete(sim)
+        [segment] = sim[0].files(f"trash/*.replica/{8:020}.log")
+        sim[0].disk.open(f"{DATA_DIR}/{segment.rpartition('/')[0]}/{0:020}.log", create=True).append([first])
+
+        assert "" == run_restore(sim, "copy").error
+
+        assert VALUES == sim.wait(sim.client.values("copy"))
 
 
 BATCH_BYTES = len(build_batch([record(b"4"), record(b"5")]))

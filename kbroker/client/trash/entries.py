@@ -4,6 +4,9 @@ An *entry* is a deleted topic, or an existing topic that has deleted records ear
 own *copy*, and may drop it at any time. A copy is chosen as a leader would be elected: a replica that was in sync has
 every committed record, so a partition is complete only if such a replica still has its copy. Any other copy has only
 committed records, but may end early.
+
+A broker that found the deletion only at startup may have started from an older copy of its disk. Its copy counts as in sync
+only if no other replica was in sync, or if another in-sync replica has a copy that does not end later.
 """
 
 from __future__ import annotations
@@ -241,8 +244,14 @@ def _entry(told: dict[int, TrashEntry], responses: Mapping[int, DescribeTrashRes
 def _part(view: TrashPartition, told: dict[int, TrashPartition]) -> Part:
     # The longest in-sync copy also has the records that were acknowledged with acks=1.
     ranked = sorted(told, key=lambda node: (node not in view.in_sync, -told[node].end, node != view.leader))
+    ends = [each.end for node, each in told.items() if node in view.in_sync]
+
+    def is_in_sync(node: int) -> bool:
+        is_confirmed = len(ends) >= min(len(view.in_sync), 2) and told[node].end >= max(ends, default=0)
+        return node in view.in_sync and (is_confirmed or not told[node].may_be_outdated)
+
     copies = [
-        Copy(node, told[node].first, told[node].end, told[node].size_bytes, node in view.in_sync)
+        Copy(node, told[node].first, told[node].end, told[node].size_bytes, is_in_sync(node))
         for node in ranked
     ]
     end = max((each.end for each in copies), default=0)

@@ -46,6 +46,8 @@ class TrashPartition(Struct):
     size_bytes: int = int64()
     # Whether offsets below `start` may have been deleted early too, because the replica was copied only recently.
     is_unsure: bool = boolean()
+    # Whether the copy may end early although the replica was in sync, because the broker found the deletion at startup.
+    may_be_outdated: bool = boolean()
 
 
 class TrashConfig(Struct):

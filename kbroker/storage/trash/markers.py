@@ -1,8 +1,8 @@
 """`MarkerFile`: the file that records which deleted topics this broker has handled.
 
-Each topic has a line with its id, the time, and a bit for each partition that was empty. One file serves all topics,
-because creating a file can take milliseconds. A line is appended as the topic is deleted, so it survives a kill. A line
-that a power cut has torn is ignored.
+Each topic has a line with its id, the time, a bit for each partition that was empty, and a question mark if the deletion
+was found only at startup. One file serves all topics, because creating a file can take milliseconds. A line is appended as
+the topic is deleted, so it survives a kill. A line that a power cut has torn is ignored.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from kbroker.storage.trash.folder import MARKERS_FILE
 if TYPE_CHECKING:
     from kbroker.storage.trash.folder import TrashFolder
 
-_LINE = rb"\n([0-9a-f]{32}) (\d{1,19}) ([0-9a-f]+);"
+_LINE = rb"\n([0-9a-f]{32}) (\d{1,19}) ([0-9a-f]+)(\??);"
 
 
 class Marker(NamedTuple):
@@ -28,9 +28,13 @@ class Marker(NamedTuple):
     topic_id: UUID
     since_ms: int
     empty_bits: int
+    # Whether the deletion was found at startup, when the disk may have been replaced by an older copy of itself.
+    may_be_outdated: bool
 
     def __bytes__(self) -> bytes:
-        return f"\n{self.topic_id.hex} {self.since_ms} {self.empty_bits:x};".encode()
+        return (
+            f"\n{self.topic_id.hex} {self.since_ms} {self.empty_bits:x}{'?' * self.may_be_outdated};".encode()
+        )
 
 
 class MarkerFile:
@@ -43,9 +47,9 @@ class MarkerFile:
 
     def read(self) -> Iterator[Marker]:
         """Yield the markers in the file. May raise OSError."""
-        for topic_id, since_ms, bits in re.findall(_LINE, self._folder.disk.read(self.path)):
+        for topic_id, since_ms, bits, mark in re.findall(_LINE, self._folder.disk.read(self.path)):
             self._lines += 1
-            yield Marker(UUID(topic_id.decode()), int(since_ms), int(bits, 16))
+            yield Marker(UUID(topic_id.decode()), int(since_ms), int(bits, 16), bool(mark))
 
     def append(self, marker: Marker) -> None:
         """Add a marker, without syncing it. May raise OSError."""

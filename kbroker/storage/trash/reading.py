@@ -39,10 +39,11 @@ def read_replica(
     """Read from a deleted topic's replica as `read` does, and also raise Damaged where a segment is missing or cut."""
     files = segments_in(disk, folder)
     data, next_offset, next_position = read(disk, files, offset, position, extent.end)
-    # Compaction also leaves offset gaps, so a gap at the end of a segment is damage only if bytes are missing.
+    # Compaction also leaves offset gaps, so a gap at the end of a segment is damage only if bytes are missing. The
+    # size of the segments below `first` is unknown, and a power cut can bring back some of them without the others.
     if not data:
         closed = (path for (_, path), (end, _) in pairwise(files) if end > extent.first)
-        if sum(map(disk.size, closed)) < extent.closed_bytes:
+        if next_offset <= extent.first or sum(map(disk.size, closed)) < extent.closed_bytes:
             raise scan.Damaged(position, f"the records from offset {offset} to {next_offset - 1} are missing")
     return data, next_offset, next_position
 

@@ -96,6 +96,11 @@ class KeptTopic:
     awaited: dict[int, int] = field(default_factory=dict)
     was_expected: bool = False  # whether this run has called `expect`
 
+    @property
+    def may_be_outdated(self) -> bool:
+        """Whether the replicas may come from an older copy of the disk, and so end early although they were in sync."""
+        return self.marker is None or self.marker.may_be_outdated
+
     def was_empty(self, index: int) -> bool:
         """Return whether a partition's replica here was in sync, and had never had a record."""
         return self.marker is not None and bool(self.marker.empty_bits >> index & 1)
@@ -161,7 +166,13 @@ class KeptTopics:
         return topic_id in self.topics and self.topics[topic_id].was_expected
 
     def expect(
-        self, topic_id: UUID, limits: dict[int, int], empty: Collection[int], reserve: Reserve
+        self,
+        topic_id: UUID,
+        limits: dict[int, int],
+        empty: Collection[int],
+        reserve: Reserve,
+        *,
+        at_startup: bool,
     ) -> None:
         """Keep the partitions in `limits` when they are deleted, each up to the given offset.
 
@@ -174,7 +185,7 @@ class KeptTopics:
         topic.was_expected = True
         try:
             if topic.marker is None:
-                marker = Marker(topic_id, topic.since_ms, sum(1 << index for index in empty))
+                marker = Marker(topic_id, topic.since_ms, sum(1 << index for index in empty), at_startup)
                 reserve.spend(partial(self._markers.append, marker))
                 topic.marker, self._is_unsynced = marker, True
         except OSError as error:

@@ -112,6 +112,26 @@ def test_a_partition_starts_where_records_were_deleted_early_and_otherwise_at_th
     assert (2, 4, 5) == (early.start, early.first, early.log_start)
 
 
+@pytest.mark.parametrize(
+    "ends, outdated, in_sync, expected",
+    [
+        ((3,), (True,), [0, 1], []),
+        ((3,), (False,), [0, 1], [0]),
+        ((3,), (True,), [0], [0]),
+        ((3, 3), (True, False), [0, 2], []),
+        ((3, 3), (True, True), [0, 1, 2], [0, 1]),
+        ((3, 9), (True, True), [0, 1], [1]),
+        ((3, 9), (False, True), [0, 1], [1, 0]),
+    ],
+)
+def test_a_copy_that_may_be_outdated_is_in_sync_only_if_another_confirms_its_end(
+    ends, outdated, in_sync, expected
+):
+    copies = part(*ends, in_sync=in_sync, may_be_outdated=outdated).copies
+
+    assert expected == [each.broker for each in copies if each.is_in_sync]
+
+
 def test_only_an_in_sync_copy_knows_the_end_and_only_an_old_replica_knows_the_start():
     assert (True, False) == (part(3).has_end, part(3, in_sync=[1]).has_end)
     assert [True, False] == [
