@@ -262,7 +262,7 @@ def test_a_source_that_has_lost_its_tail_stops_that_topic_alone(old, new, mirror
     old.start()
     old.produce("t", "b")
     mirror("follow", "--once")
-    with Broker(data_dir=tmp_path / "earlier") as shorter:
+    with Broker({"log.retention.ms": -1}, data_dir=tmp_path / "earlier") as shorter:
         mirror.origin = shorter.bootstrap_servers
         for each in later:
             shorter.produce("t", each)

@@ -83,7 +83,7 @@ def test_equal_ends_do_not_hide_other_records_also_without_a_running_mirror(
     old.start()
     old.produce("t", "b")
     mirror(*["promote"] if is_promoted else ["follow", "--once"])
-    with Broker(data_dir=tmp_path / "earlier") as restored:
+    with Broker({"log.retention.ms": -1}, data_dir=tmp_path / "earlier") as restored:
         mirror.origin = restored.bootstrap_servers
         restored.produce("t", "x")
 
