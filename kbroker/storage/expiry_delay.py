@@ -68,6 +68,7 @@ class ExpiryDelay:
         self._file = SavedFile(f"{directory}/{EXPIRY_CLOCK_FILE}", threads, self._content, self._write)
         self._offset_ms = clock.wall_ms() - self._monotonic_ms()  # the trusted time minus the monotonic time
         self._gap_since_ms: int | None = None  # the monotonic time at which the current gap appeared
+        self._warned_ms = 0  # the size of the current gap when it was last logged
         # The monotonic time of the next save. It is None until `start` has read the time of the last run.
         self._save_at_ms: int | None = None
         self._had_gap = False  # whether there was a gap at the last save
@@ -125,8 +126,8 @@ class ExpiryDelay:
 
     def gap_ms(self) -> int:
         """Return how far the wall clock is ahead of the trusted time, or 0 if no retention is delayed."""
-        is_new, gap_ms = self._gap_since_ms is None, self._update_gap()
-        if gap_ms and is_new:
+        gap_ms = self._update_gap()
+        if gap_ms >= self._warned_ms + GAP_MS_MIN:
             self._warn(gap_ms, "the clock has jumped ahead")
         return gap_ms
 
@@ -139,10 +140,11 @@ class ExpiryDelay:
             return gap_ms
         if self._gap_since_ms is not None:
             logger.info("expiry no longer delayed", gap_ms=max(gap_ms, 0))
-        self._offset_ms, self._gap_since_ms = self._offset_ms + gap_ms, None
+        self._offset_ms, self._gap_since_ms, self._warned_ms = self._offset_ms + gap_ms, None, 0
         return 0
 
     def _warn(self, gap_ms: int, reason: str) -> None:
+        self._warned_ms = gap_ms
         logger.warning(
             "expiry delayed",
             reason=reason,

@@ -22,6 +22,7 @@ from tests.sim.damaged import (
     until_whole,
     view,
 )
+from tests.sim.replicated import set_for_brokers
 
 OPTIONS = {
     "kbroker.scrub.bytes.per.second": "0",
@@ -242,6 +243,7 @@ def test_a_wrong_index_makes_no_consumer_skip_records(sim):
 
 
 def test_a_damaged_timestamp_expires_no_record(sim):
+    set_for_brokers(sim, "kbroker.retention.grace.ms", 0)  # otherwise the check comes only after the delay
     sim.wait(sim.client.create_topic("t", replicas=[[0, 1, 2]]))
     sim.wait(sim.client.produce("t", 0, b"only"))
     sim.stop(sim[0])

@@ -271,6 +271,18 @@ def test_a_jump_of_the_clock_counts_only_after_the_delay(retention_ms, age_ms, j
     machine.assert_deleted_after(stays_ms)
 
 
+def test_a_jump_during_a_delay_is_logged_and_gets_the_rest_of_the_delay(caplog):
+    machine = Machine()
+    machine.write()
+    machine.restart(14 * HOUR)
+    machine.wait(10 * HOUR)
+
+    machine.clock.skew_ms = 30 * DAY
+
+    machine.assert_deleted_after(14 * HOUR)
+    assert [False, True] == ["the clock has jumped" in each for each in lines(caplog, "expiry delayed")]
+
+
 def test_a_right_timestamp_is_not_blamed_for_a_clock_that_has_jumped():
     machine = Machine()
     machine.clock.skew_ms = 30 * DAY
