@@ -25,6 +25,7 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acls import Operation
 
 _AGE, _POLICY = "retention.ms", "cleanup.policy"
+_SEGMENT_LIMITS = "segment.ms", "segment.bytes"
 
 
 def expired_before_ms(configs: Mapping[str, str]) -> int:
@@ -44,6 +45,12 @@ def _keeps_all(configs: Mapping[str, str]) -> bool:
         or "delete" not in configs.get(_POLICY, "delete")
         or bool(TOPIC_OPTIONS[RETENTION_SUSPENDED].parse(configs.get(RETENTION_SUSPENDED, "false")))
     )
+
+
+def segment_limits(configs: Mapping[str, str]) -> tuple[int, int]:
+    """Return the `segment.ms` and `segment.bytes` of a topic with these configs, or their built-in defaults."""
+    age_ms, size_bytes = (int(configs.get(key, TOPIC_OPTIONS[key].default)) for key in _SEGMENT_LIMITS)
+    return age_ms, size_bytes
 
 
 def is_most(expired: int, total: int) -> bool:
@@ -101,7 +108,7 @@ async def _of_new_topic(cluster: Cluster, name: str) -> dict[str, str] | None:
 
 async def _of_existing_topic(cluster: Cluster, name: str) -> dict[str, str]:
     described = await topics_and_configs.describe_configs(
-        cluster, topics_and_configs.TOPIC, name, [_AGE, _POLICY]
+        cluster, topics_and_configs.TOPIC, name, [_AGE, _POLICY, *_SEGMENT_LIMITS]
     )
     return {each.name: each.value or "" for each in described if each.config_source != OF_THE_TOPIC}
 

@@ -205,10 +205,9 @@ class _Restore:
         if self._is_resumed(there):
             return None
         configs = await expiry.predicted_configs(cluster, name, entry.configs or {}, exists=there is not None)
-        if not (oldest_ms := expiry.expired_before_ms(configs)):
-            return None
-        times = await sampling.sampled_times(cluster, entry)
-        is_expiring = expiry.is_most(sum(0 <= each < oldest_ms for each in times), len(times))
+        is_expiring = expiry.expired_before_ms(configs) and await sampling.has_mostly_expired(
+            cluster, entry, configs
+        )
         if not is_expiring or await choice.is_restored(cluster, entry, there):
             return None
         return expiry.problem(entry.name, configs)

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from itertools import accumulate
 
+from kbroker.cli.restore import expiry
 from kbroker.cli.trash.copying import PARTITIONS_AT_ONCE, sources_required
 from kbroker.client.cluster import Cluster
 from kbroker.client.tasks import in_portions
@@ -40,10 +41,27 @@ def _middle(number: int, length: int) -> int:
     return (2 * number + 1) * length // (2 * SAMPLES)
 
 
-async def sampled_times(cluster: Cluster, entry: Entry) -> list[int]:
-    """Return the newest timestamp of each sampled batch. Lost offsets are omitted, because the copy reports them."""
+async def has_mostly_expired(cluster: Cluster, entry: Entry, configs: Mapping[str, str]) -> bool:
+    """Return whether retention would delete most of an entry after its restore into a topic with these configs."""
+    oldest_ms, (segment_ms, segment_bytes) = expiry.expired_before_ms(configs), expiry.segment_limits(configs)
+
+    def is_most(times: Mapping[int, list[int]]) -> bool:
+        found = [time_ms for each in times.values() for time_ms in each]
+        return expiry.is_most(sum(0 <= each < oldest_ms for each in found), len(found))
+
+    times = await _times(cluster, entry, spread([range(each.first, each.end) for each in entry.parts]))
+    if not is_most(times):
+        return False
+    # A record expires with the newest record of its segment, which can be much later if the segment does not fill up.
+    small = {at: [entry.parts[at].end - 1] for at in times if entry.parts[at].size_bytes <= segment_bytes}
+    for at, last in (await _times(cluster, entry, small)).items():
+        times[at] = [max(each, min(each + segment_ms, max(last, default=each))) for each in times[at]]
+    return is_most(times)
+
+
+async def _times(cluster: Cluster, entry: Entry, chosen: Mapping[int, list[int]]) -> dict[int, list[int]]:
+    """Return the newest timestamp of the batch at each chosen offset. Lost offsets are omitted."""
     reader = TrashReader(cluster, entry.id)
-    chosen = spread([range(each.first, each.end) for each in entry.parts])
 
     async def times_in(at: int) -> list[int]:
         end, times, batches = 0, [], []
@@ -58,4 +76,4 @@ async def sampled_times(cluster: Cluster, entry: Entry) -> list[int]:
 
     with sources_required():
         found = await in_portions(times_in, list(chosen), at_once=PARTITIONS_AT_ONCE)
-    return [time_ms for times in found for time_ms in times]
+    return dict(zip(chosen, found, strict=True))

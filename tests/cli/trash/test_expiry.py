@@ -22,8 +22,8 @@ ONE_HOUR = {"retention.ms": HOUR_MS}
 
 @pytest.fixture
 def broker():
-    """A broker that keeps records for an hour by default, and deletes none during a test."""
-    options = {"log.retention.hours": 1, "log.initial.task.delay.ms": HOUR_MS}
+    """A broker that keeps records for an hour by default, in segments of ten minutes, and deletes none in a test."""
+    options = {"log.retention.hours": 1, "log.roll.ms": 600_000, "log.initial.task.delay.ms": HOUR_MS}
     with Broker(OPTIONS | AUTHORIZER | options | {"allow.everyone.if.no.acl.found": True}) as running:
         yield running
 
@@ -73,6 +73,22 @@ def test_the_refusal_comes_before_a_recreated_topic_is_replaced(cli, broker, con
     assert (["t"], since) == (broker.topics(), contents(broker))
     cli(*keeping)
     assert (before, since) == (contents(broker), contents(broker, "t-interim"))
+
+
+def test_old_records_that_share_a_segment_with_a_new_one_do_not_count(cli, broker):
+    one_segment = {"segment.ms": 24 * HOUR_MS}
+    before = deleted(broker, "quiet", (4, 1), (4, 1), configs=one_segment)
+    deleted(broker, "stopped", (1, 1), (4, 0), configs=one_segment)
+    broker.create_topic("large", 1, one_segment | {"segment.bytes": 1 << 20})
+    broker.produce("large", *[bytes(300_000)] * 4, timestamp=time.time_ns() // 1_000_000 - 2 * HOUR_MS)
+    broker.produce("large", "x")
+    broker.delete_topic("large")
+
+    cli("trash", "restore", "quiet")
+
+    assert before == contents(broker, "quiet")
+    for name in "stopped", "large":
+        assert f"most records of {name}" in cli("trash", "restore", name, code=1).err
 
 
 def test_the_proposed_command_keeps_the_options(cli, broker):
