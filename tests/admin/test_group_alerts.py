@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from kbroker.unread_losses import MARKER_OFFSETS_MAX
+from kbroker.unread_losses import IDLE_OFFSETS_MAX, MARKER_OFFSETS_MAX
 from tests.support.prometheus import RULES, assert_firing
 
 pytestmark = pytest.mark.slow
@@ -104,6 +104,16 @@ def test_a_loss_is_summed_over_partitions_and_reported_for_a_day_in_each(tmp_pat
     expected = {11: [], 12: lost(2000000), 32: lost(2000002), 1449: lost(2000002), 1452: lost(2), 1470: []}
 
     assert_firing(RULES, series, DELETED, expected, tmp_path)
+
+
+@pytest.mark.parametrize("subscribed", [0, 1])
+def test_a_small_gap_is_no_loss_only_for_a_running_group_in_an_empty_partition(subscribed, tmp_path):
+    series = {on(0, "group_subscribed", GROUP, 'topic="orders"'): f"{subscribed}x9"}
+    for index, (gap, left) in enumerate([(IDLE_OFFSETS_MAX, 0), (IDLE_OFFSETS_MAX + 1, 0), (2, 1)]):
+        series |= in_partition(index, committed="0x9", start=f"{gap}x9")
+        series[on(1, "partition_high_watermark", f'topic="orders", partition="{index}"')] = f"{gap + left}x9"
+
+    assert_firing(RULES, series, DELETED, {5: lost(103 if subscribed else 203)}, tmp_path)
 
 
 def test_a_group_that_loses_records_every_day_is_reported_every_day(tmp_path):

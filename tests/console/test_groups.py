@@ -200,10 +200,10 @@ def test_a_group_is_told_of_offsets_that_were_deleted_before_it_read_them(
 
 def test_a_loss_is_on_the_overview_and_the_commands_on_its_page_restore_and_accept_it():
     with Broker({"kbroker.trash.keep.ms": 3_600_000}) as broker:
-        broker.produce("orders", *"abcde")
+        broker.produce("orders", *"x" * 105)
         with RawClient(address_of(broker.bootstrap_servers)) as client:
-            assert 0 == raw_groups.commit(client, "stopped", {("orders", 0): 1})
-            assert 0 == raw_groups.commit(client, "done", {("orders", 0): 5})
+            assert 0 == raw_groups.commit(client, "stopped", {("orders", 0): 101})
+            assert 0 == raw_groups.commit(client, "done", {("orders", 0): 105})
             assert 0 == join(client, "running").commit("orders", 3)
         emptying = [
             *KBROKER,
@@ -227,16 +227,16 @@ def test_a_loss_is_on_the_overview_and_the_commands_on_its_page_restore_and_acce
             run_command_of(page._replace(body=page.body.partition(b"trash restore")[2]))
 
             after = visitor.get("/groups/stopped").text
-        assert 5 == len(broker.records("orders-restored"))
-    assert "running behind 2 lost" in overview.text
+        assert 105 == len(broker.records("orders-restored"))
+    assert "running behind 102 lost" in overview.text
     assert (
-        "2 groups have lost records running · The group had not read 2 offsets that the log no longer has. "
+        "2 groups have lost records running · The group had not read 102 offsets that the log no longer has. "
         "stopped · The group had not read 4 offsets"
     ) in overview.text
     assert "inactive for a long time" not in overview.text
     assert ("stopped Empty 4 inactive 4 lost" in behind, "done" in behind) == (True, False)
     assert "The group has lost up to 4 records of orders. " in page.text
-    assert "1 to 4 in partition 0. The trash still has these offsets." in page.text
+    assert "101 to 104 in partition 0. The trash still has these offsets." in page.text
     assert ("caught up" in after, "lost" in after) == (True, False)
 
 

@@ -32,17 +32,22 @@ from kbroker.client.progress.group_offsets import GroupOffsets, offsets_of_all
 from kbroker.client.progress.group_status import READS_PER_BROKER
 from kbroker.client.progress.unread import Budget, Wanted, look_up
 from kbroker.client.tasks import in_portions
+from kbroker.config.topic_state import MIRROR_SOURCE
 from kbroker.config.topics import RETENTION_SUSPENDED
 from kbroker.errors import KafkaError
 from kbroker.model import PartitionKey
+from kbroker.protocol.messages.configs import DescribeConfigsResourceResult
 from kbroker.security.acls import Operation
 from kbroker.text.sizes import duration_text
+from kbroker.unread_losses import is_written_by_mirror
 
 # The time limits for fetching the offsets, and for reading the oldest unread records. Groups that are not reached in time
 # are skipped, so that the check cannot keep `doctor` from its round trip.
 STAGE_SECONDS_MAX = 3.0
 CHECK_SECONDS_MAX = 10.0
 _OFFSETS_RETENTION = "offsets.retention.minutes"
+
+_Configs = dict[str, list[DescribeConfigsResourceResult]]  # by topic
 
 
 async def check_idle_groups(cluster: Cluster) -> list[Finding]:
@@ -55,7 +60,9 @@ async def _check(cluster: Cluster) -> list[Finding]:
     if not lagging or (retention_ms := await _offsets_retention_ms(cluster)) is None:
         return []
     now_ms, half_ms = time.time_ns() // 1_000_000, retention_ms // 2
-    surviving = await _surviving(cluster, {each.spot[0] for each in lagging}, now_ms + half_ms)
+    configs = await _configs(cluster, {each.spot[0][0] for each in lagging})
+    lagging = [each for each in lagging if _reads_here(each, configs)]
+    surviving = await _surviving(cluster, {each.spot[0] for each in lagging}, configs, now_ms + half_ms)
     idle = await _unread_since(
         cluster, [each for each in lagging if each.spot[0] in surviving], now_ms, half_ms
     )
@@ -108,13 +115,21 @@ async def _offsets_retention_ms(cluster: Cluster) -> int | None:
     return next((60_000 * int(each.value) for each in described if each.value), None)
 
 
-async def _surviving(cluster: Cluster, tps: Collection[PartitionKey], time_ms: int) -> set[PartitionKey]:
+def _reads_here(offset: Wanted, configs: _Configs) -> bool:
+    """Return whether a consumer will continue at an offset. Return False if a mirror writes it, or its topic is denied."""
+    topic = offset.spot[0][0]
+    values = {each.name: each.value or "" for each in configs.get(topic, ())}
+    return topic in configs and not is_written_by_mirror(offset.group, values, has_members=False)
+
+
+async def _surviving(
+    cluster: Cluster, tps: Collection[PartitionKey], configs: _Configs, time_ms: int
+) -> set[PartitionKey]:
     """Return the partitions with a record that will not have expired at `time_ms`."""
-    limits_ms = await _age_limits_ms(cluster, {topic for topic, _ in tps})
+    limits_ms = {topic: age_limit_ms(each) for topic, each in configs.items()}
     by_limit: dict[float, list[PartitionKey]] = defaultdict(list)
     for tp in tps:
-        if tp[0] in limits_ms:
-            by_limit[limits_ms[tp[0]]].append(tp)
+        by_limit[limits_ms[tp[0]]].append(tp)
     unlimited = by_limit.pop(inf, [])
 
     async def search(limit_ms: float) -> Mapping[PartitionKey, int]:
@@ -125,16 +140,19 @@ async def _surviving(cluster: Cluster, tps: Collection[PartitionKey], time_ms: i
     return {*unlimited, *(tp for offsets in found for tp, offset in offsets.items() if offset >= 0)}
 
 
-async def _age_limits_ms(cluster: Cluster, topics: set[str]) -> dict[str, float]:
+async def _configs(cluster: Cluster, topics: set[str]) -> _Configs:
     permitted = [
         each.name or ""
         for each in (await cluster.metadata(sorted(topics), operations=True)).topics
         if not topics_and_configs.is_denied(each, Operation.DESCRIBE_CONFIGS)
     ]
     described = topics_and_configs.describe_configs_of(
-        cluster, topics_and_configs.TOPIC, permitted, ["cleanup.policy", "retention.ms", RETENTION_SUSPENDED]
+        cluster,
+        topics_and_configs.TOPIC,
+        permitted,
+        ["cleanup.policy", "retention.ms", RETENTION_SUSPENDED, MIRROR_SOURCE],
     )
-    return {name: age_limit_ms(each) async for name, each in described if not isinstance(each, KafkaError)}
+    return {name: each async for name, each in described if not isinstance(each, KafkaError)}
 
 
 async def _unread_since(cluster: Cluster, wanted: list[Wanted], now_ms: int, age_ms: int) -> list[Wanted]:

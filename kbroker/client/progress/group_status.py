@@ -11,7 +11,7 @@ A running group always has some lag, so the number of unread offsets proves noth
   repeated observations, which a `GroupWatch` remembers, and a read of the record, because an offset may be a transaction
   marker.
 - A group has *lost* the offsets that were deleted before it read them, and is then behind or inactive even if no unread
-  record remains. A single deleted offset may have been a marker, so it proves neither a loss nor that the group is ok.
+  record remains. A small gap may have had only markers, so it proves neither a loss nor that the group is ok.
 
 *Unread* means at or after the committed offset, which is only where a restart resumes. The record on which a consumer
 fails may be before or after it, depending on when the client commits, and the broker cannot know which record that is.
@@ -35,7 +35,7 @@ from kbroker.client.progress.group_watch import GroupWatch, History
 from kbroker.client.progress.lag import Alike, Progress, count_unknown, known_lag, own_partitions
 from kbroker.client.progress.unread import Budget, Lookup, Unread, Wanted, look_up
 from kbroker.model import PartitionKey
-from kbroker.unread_losses import MARKER_OFFSETS_MAX
+from kbroker.unread_losses import IDLE_OFFSETS_MAX, MARKER_OFFSETS_MAX
 
 # A group counts as behind or stuck only after this time. Even a healthy group has lag between two commits, which are 5 s
 # apart by default, and 30 s in Kafka Streams.
@@ -74,7 +74,7 @@ class Doubt(StrEnum):
         "no offset has been committed for an assigned partition. The consumer may not commit offsets, may "
         "not have received a record yet, or may be blocked before its first commit"
     )
-    DELETED = "one unread offset was deleted, which was either a record or only a transaction marker"
+    DELETED = "uncommitted offsets were deleted, which were either records or only transaction markers and aborted records"
     FUTURE = "the oldest unread record's timestamp is in the future"
     UNDATED = "the oldest unread record has no timestamp"
     NOT_READ = "the records were not read within the time and size limits"
@@ -97,6 +97,9 @@ class PartitionStatus(NamedTuple):
     is_uncommitted: bool = False  # whether the partition may have records, but has no committed offset
     is_overlooked: bool = False  # whether members read the topic, but none is assigned this partition
     gap: range = range(0)  # the unread offsets that were deleted, unless that is known to be harmless
+    has_consumer: bool = (
+        False  # whether a member reads the partition and commits offsets, unlike in a share group
+    )
 
     @property
     def tp(self) -> PartitionKey:
@@ -112,8 +115,11 @@ class PartitionStatus(NamedTuple):
     @property
     def lost(self) -> int:
         """The number of offsets that are known to have been deleted before the group read them."""
+        is_idle = self.has_consumer and self.gap.stop >= (self.progress.end or 0)
+        if len(self.gap) <= (IDLE_OFFSETS_MAX if is_idle else MARKER_OFFSETS_MAX):
+            return 0
         # A share group may have finished some of the offsets in the gap, which its lag excludes.
-        return min(len(self.gap), self.progress.lag or 0) if len(self.gap) > MARKER_OFFSETS_MAX else 0
+        return min(len(self.gap), self.progress.lag or 0)
 
     @property
     def surroundings(self) -> range:
@@ -343,10 +349,11 @@ def judge(
         is_uncommitted = row.committed is None and is_expected and not is_empty
         is_assigned = has_member(row.tp, assigned)
         is_overlooked = not is_assigned and row.topic in topics_read
+        has_consumer = is_assigned and described.kind != SHARE
         gap = gaps.get(row.tp, range(0)) if gaps else range(0)
         age_ms = _age_ms(row, unread, gap, now_ms)
         facts = PartitionStatus(
-            row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked, gap
+            row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked, gap, has_consumer
         )
         partitions.append(facts._replace(status=status_of(facts, is_assigned=is_assigned)))
     unreadable = frozenset(row.tp[0] for row in rows if row.tp[0] in lookup.unreadable)

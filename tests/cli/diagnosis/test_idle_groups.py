@@ -75,6 +75,19 @@ def test_only_idle_groups_with_records_that_outlive_their_offsets_are_named(cli,
         assert None is idle_groups(cli)
 
 
+def test_offsets_that_a_mirror_writes_are_not_those_of_an_idle_group(cli, broker):
+    with Broker() as source:
+        fill(source, "copied", [6])
+        source.commit_offsets("billing", "copied", {1: 0})
+        cli("mirror", "follow", "--once", "--from", source.bootstrap_servers)
+    assert {("copied", 1): 0} == broker.committed_offsets("billing")
+    fill(broker, "own", [6])
+    broker.commit_offsets("idle", "own", {1: 0})
+    broker.commit_offsets("kbroker-mirror", "own", {1: 0})
+
+    assert "the offsets of idle will expire before the unread records in own do" in idle_groups(cli)[1]
+
+
 def test_a_group_that_has_only_a_transaction_marker_left_is_caught_up(cli, broker, monkeypatch):
     async def commit(cluster):
         producer = TransactionalProducer(cluster, "x")

@@ -111,9 +111,9 @@ def test_the_advice_counts_only_the_lost_offsets_that_the_existing_topic_has_in_
 
 
 def test_a_cluster_without_a_trash_reports_the_loss_of_a_running_group(broker, raw, cli, monkeypatch):
-    broker.produce("orders", *"abc")
+    broker.produce("orders", *"x" * 101)
     join(raw, "billing").commit("orders", 0)
-    delete_before(cli, "orders", 3)
+    delete_before(cli, "orders", 101)
     offers = Connection.offers
     monkeypatch.setattr(
         Connection, "offers", lambda self, api: api is not DescribeTrashRequest and offers(self, api)
@@ -121,12 +121,25 @@ def test_a_cluster_without_a_trash_reports_the_loss_of_a_running_group(broker, r
 
     done = cli("group", "describe", "billing", "--time-lag")
 
-    assert ["-", "behind", "3"] == done.rows[0][11:]
+    assert ["-", "behind", "101"] == done.rows[0][11:]
     assert "trash" not in done.err
     [command] = commands_in(done.err)
     assert "group reset-offsets billing --topic orders:0 --to beginning --running --execute" in shlex.join(
         command
     )
+
+
+def test_a_small_gap_of_a_running_group_is_a_loss_only_once_a_record_follows(broker, raw, cli):
+    broker.produce("orders", *"x" * 100)
+    join(raw, "billing").commit("orders", 0)
+    delete_before(cli, "orders", 100)
+
+    done = cli("group", "describe", "billing", "--time-lag")
+
+    assert (["-", "-"], []) == (done.rows[0][12:], cli("group", "list", "--behind").rows)
+    assert "either records or only transaction markers and aborted records" in " ".join(done.err.split())
+    broker.produce("orders", "x")
+    assert ["behind", "100"] == cli("group", "describe", "billing", "--time-lag").rows[0][12:]
 
 
 def test_a_share_group_gets_no_reset_because_its_next_fetch_ends_the_report(broker, cli):

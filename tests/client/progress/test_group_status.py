@@ -242,18 +242,18 @@ async def delete_before(broker, topic, offset, partition=0):
 @pytest.mark.parametrize("budget", [PATIENT, NO_READS], ids=["read", "not read"])
 async def test_deleted_unread_offsets_are_lost_whether_or_not_records_remain(broker, raw, name, look, budget):
     broker.create_topic(name, 3)
-    for partition, start in enumerate([1, 3, 5]):
-        broker.produce(name, *"abcde", partition=partition, timestamp=ago(-30))
+    for partition, start in enumerate([1, 3, 105]):
+        broker.produce(name, *"x" * 105, partition=partition, timestamp=ago(-30))
         await delete_before(broker, name, start, partition)
     member = join(raw, name)
     member.commit_all({(name, partition): 1 for partition in range(3)})
 
     found = await look(0, budget)
 
-    assert [("ok", 4, 0), ("behind", 4, 2), ("behind", 4, 4)] == [
+    assert [("ok", 104, 0), ("behind", 104, 2), ("behind", 104, 104)] == [
         (each.status, each.lag, each.lost) for each in found.partitions
     ]
-    assert (6, None, [2, 1]) == (found.lost, found.age_ms, [each.tp[1] for each in found.marked])
+    assert (106, None, [2, 1]) == (found.lost, found.age_ms, [each.tp[1] for each in found.marked])
     member.leave()
     assert ["inactive"] == await statuses(look, 2, budget=budget)
 
@@ -274,18 +274,18 @@ async def test_a_deleted_marker_is_no_loss_but_cannot_be_told_from_a_record(brok
 async def test_records_that_are_committed_and_deleted_during_a_look_are_not_lost(broker, raw, name):
     broker.create_topic(name, 2)
     for partition in 0, 1:
-        broker.produce(name, *"abcde", partition=partition)
+        broker.produce(name, *"x" * 105, partition=partition)
     member = join(raw, name)
     member.commit_all({(name, 0): 0, (name, 1): 0})
     async with cluster_of(broker) as cluster:
         described = await describe_group(cluster, name)
         rows = await progress_of(cluster, described)
-        member.commit_all({(name, 0): 5, (name, 1): 2})
-        await delete_records(cluster, name, {0: 5, 1: 5})
+        member.commit_all({(name, 0): 105, (name, 1): 2})
+        await delete_records(cluster, name, {0: 105, 1: 105})
 
         found = (await group_statuses_of(cluster, [(described, rows)], budget=PATIENT))[name]
 
-    assert [("ok", 0), ("behind", 3)] == [(each.status, each.lost) for each in found.partitions]
+    assert [("ok", 0), ("behind", 103)] == [(each.status, each.lost) for each in found.partitions]
 
 
 async def test_only_its_own_application_loses_nothing_in_a_repartition_topic(broker, raw, name):
