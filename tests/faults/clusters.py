@@ -22,9 +22,12 @@ WAIT_SECONDS = 90
 eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.1)
 
 
+OPTIONS_OF_0_26 = ("kbroker.trash.keep.ms", "kbroker.internal.topics.protected")
+
+
 def known_to_releases(options: dict[str, str]) -> dict[str, str]:
     """Return the options of a `Cluster` without those that earlier versions refuse."""
-    newer = ("kbroker.demotion.enable", "kbroker.stop.notice.ms", "kbroker.trash.keep.ms")
+    newer = ("kbroker.demotion.enable", "kbroker.stop.notice.ms", *OPTIONS_OF_0_26)
     return {name: value for name, value in options.items() if name not in newer}
 
 

@@ -30,7 +30,7 @@ def new_cluster():
 
     def make(*arguments, kind=Cluster, defaults=False, **options):
         """`defaults`: the brokers have the options of `kbroker start`, but for ports and the waits of groups."""
-        names = ("log.segment.delete.delay.ms", "kbroker.trash.keep.ms")
+        names = ("log.segment.delete.delay.ms", "kbroker.trash.keep.ms", "kbroker.internal.topics.protected")
         usual = {name.replace(".", "_"): BROKER_OPTIONS[name].default for name in names}
         quick = {"offsets_topic_num_partitions": 3}
         made.append(

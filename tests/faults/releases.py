@@ -7,7 +7,7 @@ import pytest
 
 from kbroker.children.spawning import start_command
 from kbroker.testing import Cluster
-from tests.faults.clusters import known_to_releases
+from tests.faults.clusters import OPTIONS_OF_0_26, known_to_releases
 from tests.released.against import source_of
 
 FIRST_RELEASE = "12eea7e"
@@ -30,8 +30,8 @@ class VersionedCluster(Cluster):
             LAST_RELEASE,
         ):
             options = known_to_releases(options)
-        elif self.home is not None:  # the trash came with 0.26
-            options = {name: value for name, value in options.items() if name != "kbroker.trash.keep.ms"}
+        elif self.home is not None:
+            options = {name: value for name, value in options.items() if name not in OPTIONS_OF_0_26}
         return start_command(options, temporary=self._temporary_dir, home=self.home)
 
 

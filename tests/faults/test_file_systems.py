@@ -152,10 +152,14 @@ def test_topics_that_follow_a_failed_fsync_and_a_restart_are_on_the_disk(new_dis
     broker = broker_in(disk.path)
     create(broker, "before")
     acknowledged = write(broker, "before", 10)
-    forget_reserved_blocks(broker, disk)
-    disk.exhaust_pool()
     # The entry fills several blocks of the cluster log. The next append would write the last of them again anyway.
     long_config = {"leader.replication.throttled.replicas": ",".join(f"0:{n}" for n in range(3000))}
+    # Let the log exceed 64 KiB, because ext4 sets blocks aside for all smaller files when the broker saves its clock.
+    with broker.admin() as admin:
+        for number in range(4):
+            admin.create_topic(f"filler-{number}", config=long_config)
+    forget_reserved_blocks(broker, disk)
+    disk.exhaust_pool()
     with pytest.raises((KafkaError, OSError)), broker.admin() as admin:
         admin.create_topic("refused", config=long_config)
     assert 1 == broker.wait()
