@@ -60,6 +60,9 @@ def offsets(broker, topic="t", **options):
     return [each.offset for each in broker.records(topic, **options)]
 
 
+FROM_TRASH = "0/trash-" + "1" * 32
+
+
 @pytest.mark.parametrize(
     ("before", "after", "is_allowed"),
     [
@@ -75,6 +78,10 @@ def offsets(broker, topic="t", **options):
         (PROMOTED, PROMOTED | {RESTORE_SOURCE: ADOPTED}, False),
         (FOLLOWING, FOLLOWING | {RESTORE_SOURCE: REPLACED}, False),
         (FOLLOWING, {MIRROR_SOURCE: "stopped cluster other"}, False),
+        ({RESTORE_SOURCE: FROM_TRASH}, {RESTORE_SOURCE: FROM_TRASH + "-copied"}, True),
+        ({RESTORE_SOURCE: FROM_TRASH}, {}, True),
+        ({}, {RESTORE_SOURCE: FROM_TRASH + "-copied"}, False),
+        ({RESTORE_SOURCE: FROM_TRASH.replace("1", "2")}, {RESTORE_SOURCE: FROM_TRASH}, False),
     ],
 )
 def test_the_state_of_a_copy_only_advances(before, after, is_allowed):
