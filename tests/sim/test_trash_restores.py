@@ -79,8 +79,9 @@ def test_a_copy_from_an_older_disk_is_not_taken_for_complete():
         assert VALUES == sim.wait(sim.client.values("t"))
 
 
-def test_an_old_segment_that_a_power_cut_brings_back_does_not_hide_the_next_one():
-    with cluster((0, 1)) as sim:
+@pytest.mark.parametrize("is_next_kept", [True, False])
+def test_an_old_segment_that_a_power_cut_brings_back_does_not_hide_the_next_one(is_next_kept):
+    with cluster((0,) if is_next_kept else (0, 1)) as sim:
         fill(sim)
         first = sim[0].read(f"t-0/{0:020}.log")
         sim.wait(sim.client.delete_records("t", 0, 8))
@@ -88,6 +89,11 @@ def test_an_old_segment_that_a_power_cut_brings_back_does_not_hide_the_next_one(
         delete(sim)
         [segment] = sim[0].files(f"trash/*.replica/{8:020}.log")
         sim[0].disk.open(f"{DATA_DIR}/{segment.rpartition('/')[0]}/{0:020}.log", create=True).append([first])
+        if not is_next_kept:
+            sim[0].stop()
+            sim.until(lambda: not sim[0].running)
+            sim[0].remove("trash/records")
+            sim.start(sim[0])
 
         assert "" == run_restore(sim, "copy").error
 

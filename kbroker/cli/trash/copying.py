@@ -109,7 +109,7 @@ def known_gaps(entry: Entry, *, is_resumed: bool) -> list[Missing]:
         if not part.has_end:
             text = (
                 f"partition {at}: any records from offset {part.end} on are missing, because no running broker has "
-                "an in-sync copy"
+                "a copy that is known to be complete"
             )
             found.append(Missing("records", text, at, part.end))
     return found

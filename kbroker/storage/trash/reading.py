@@ -34,13 +34,16 @@ def segments_in(disk: Disk, folder: str) -> Files:
 
 
 def read_replica(
-    disk: Disk, folder: str, extent: Extent, offset: int, position: int
+    disk: Disk, folder: str, extent: Extent, offset: int, position: int, *, early: Files
 ) -> tuple[bytes, int, int]:
-    """Read from a deleted topic's replica as `read` does, and also raise Damaged where a segment is missing or cut."""
-    files = segments_in(disk, folder)
+    """Read from a deleted topic's replica as `read` does, and also raise Damaged where a segment is missing or cut.
+
+    `early` has the segments that the log had deleted early. A power cut can return some of them to the folder.
+    """
+    files = sorted((dict(early) | dict(segments_in(disk, folder))).items())
     data, next_offset, next_position = read(disk, files, offset, position, extent.end)
     # Compaction also leaves offset gaps, so a gap at the end of a segment is damage only if bytes are missing. The
-    # size of the segments below `first` is unknown, and a power cut can bring back some of them without the others.
+    # size of the segments below `first` is unknown, so a gap after one of them always counts as damage.
     if not data:
         closed = (path for (_, path), (end, _) in pairwise(files) if end > extent.first)
         if next_offset <= extent.first or sum(map(disk.size, closed)) < extent.closed_bytes:

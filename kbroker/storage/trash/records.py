@@ -335,6 +335,11 @@ class EarlyRecords:
         """Return whether a replica has deletions."""
         return key in self._replicas
 
+    def files_of(self, key: Key) -> list[tuple[int, str]]:
+        """Return the base offset and path of all kept segments of a replica, even if they do not continue the log."""
+        replica = self._replicas.get(key)
+        return [(each.base, self._path(key, each)) for each in replica.segments] if replica else []
+
     def is_syncing(self, key: Key) -> bool:
         """Return whether a replica's kept segments are still being written."""
         return key in self._replicas and self._replicas[key].unsynced > 0

@@ -185,7 +185,7 @@ class Case:
         was_partial, error = self._allows_partial, await self.attempt()
         if error and self._allows_partial != was_partial:
             error = await self.attempt()
-        if all(self._unharmed() & each for each in self._topic.in_sync):
+        if all(map(self._is_provable, self._topic.in_sync)) and not self._misses_only_uncommitted(error):
             require(not error, f"refused without a loss: {self._topic.name}: {error}")
             missing = (self._result or {}).get("missing", ())
             lost = [each for each in missing if each["kind"] != "transaction"]
@@ -194,6 +194,25 @@ class Case:
         elif error and not self._is_for_purge:
             self._allows_partial = True
             await self.attempt()
+
+    def _misses_only_uncommitted(self, error: str) -> bool:
+        """Return whether a refusal names only records that were never committed, and so may have had a single copy."""
+        found = [
+            re.match(r"  partition (\d+): the offsets (\d+)-", line) for line in error.splitlines()[1:-1]
+        ]
+        return bool(found) and all(
+            each and int(each[2]) >= self._topic.history(int(each[1])).end for each in found
+        )
+
+    def _is_provable(self, in_sync: set[int]) -> bool:
+        """Return whether unharmed copies prove a partition's end. One that was found at startup needs a second."""
+        unharmed = self._unharmed() & in_sync
+        kept = [
+            self._sim[id].node.services.directory.trash.deleted.topics.get(self._topic.id) for id in unharmed
+        ]
+        return len(unharmed) >= min(len(in_sync), 2) > 0 or any(
+            each is None or not each.may_be_outdated for each in kept
+        )
 
     def _unharmed(self) -> set[int]:
         """Return the brokers whose disks no fault has harmed since the topic was created."""
