@@ -80,6 +80,7 @@ FROM_TRASH = "0/trash-" + "1" * 32
         (FOLLOWING, {MIRROR_SOURCE: "stopped cluster other"}, False),
         ({RESTORE_SOURCE: FROM_TRASH}, {RESTORE_SOURCE: FROM_TRASH + "-copied"}, True),
         ({RESTORE_SOURCE: FROM_TRASH}, {}, True),
+        ({RESTORE_SOURCE: FROM_TRASH}, {RESTORE_SOURCE: REPLACED}, True),
         ({}, {RESTORE_SOURCE: FROM_TRASH + "-copied"}, False),
         ({RESTORE_SOURCE: FROM_TRASH.replace("1", "2")}, {RESTORE_SOURCE: FROM_TRASH}, False),
     ],

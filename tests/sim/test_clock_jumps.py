@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from kbroker.config import ResourceType
 from kbroker.protocol.records import build_batch, record
 from tests.sim import backups, tiered
 from tests.sim.cluster import SimCluster
@@ -90,6 +91,29 @@ def test_a_stop_of_two_hours_is_a_gap_only_for_a_broker_without_peers(size, vote
         sim.run(5)
 
         assert start == replica(sim.leader_of("t")).log.start
+
+
+def test_a_broker_that_was_killed_notices_a_clock_that_is_ahead_at_its_next_startup():
+    with cluster() as sim:
+        write(sim, b"a")
+        sim[0].kill()
+        jump(sim, 30 * DAY_MS)
+
+        sim.start()
+        sim.run(5)
+
+        assert 0 == replica(sim[0]).log.start
+
+
+def test_a_follower_in_a_delay_does_not_take_ordinary_retention_for_an_early_deletion():
+    with cluster(3) as sim:
+        write(sim, b"a")
+        sim.wait(sim.client.set_config("0", GRACE, "0", kind=ResourceType.BROKER, at=sim[0]))
+
+        jump(sim, 30 * DAY_MS)
+
+        assert (1, []) == (replica(sim[1]).log.start, entries(sim, sim[1]))
+        assert sim[1].node.services.directory.expiry_delay.gap_ms()
 
 
 def test_the_trash_outlives_the_jump_and_a_later_deletion_gets_its_whole_keep_time():

@@ -111,6 +111,18 @@ def test_a_restart_neither_ends_nor_renews_a_hold():
     machine.assert_deleted_after(14 * HOUR)
 
 
+def test_a_follower_does_not_read_a_closed_segment_to_look_for_a_hold():
+    machine = Machine()
+    machine.write(timestamp=1)
+    machine.log.roll()
+    machine.write(timestamp=1)
+    machine.restart()
+
+    assert 0 == machine.log.retain(machine.clock.wall_ms(), machine.log.start)
+
+    assert not machine.log.segments[0].timestamps_known
+
+
 def test_a_held_segment_does_not_keep_the_expired_one_before_it():
     machine = Machine()
     machine.write()
@@ -430,4 +442,4 @@ def test_the_log_names_the_limit_that_deleted_segments(configs, reason, caplog):
     assert 1 == machine.left_after()
 
     (line,) = lines(caplog, "segments deleted")
-    assert reason in line
+    assert line.replace('"', "").endswith(f" reason={reason}")

@@ -68,8 +68,10 @@ def test_the_refusal_comes_before_a_recreated_topic_is_replaced(cli, broker, con
     broker.produce("t", "since", key="k")
     since = contents(broker)
 
-    [keeping] = commands_in(cli("trash", "restore", "t", "--replace", code=1).err)
+    refused = cli("trash", "restore", "t", "--replace", code=1).err
 
+    [keeping] = commands_in(refused)
+    assert "older than retention.ms=3600000 " in refused
     assert (["t"], since) == (broker.topics(), contents(broker))
     cli(*keeping)
     assert (before, since) == (contents(broker), contents(broker, "t-interim"))
