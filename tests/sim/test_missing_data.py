@@ -196,6 +196,15 @@ def test_several_founders_are_not_refused_next_to_restore_points():
         assert all(each.serving for each in sim.brokers)
 
 
+def test_a_founder_that_others_may_join_is_not_refused_for_a_damaged_restore_point():
+    with unmounted(OPEN) as (sim, _):
+        sim.store.objects[layout.point_name(99)] = b"damaged"
+
+        sim.start()
+
+        assert sim[0].serving
+
+
 def test_a_founder_that_another_broker_is_joining_is_not_refused():
     with unmounted(OPEN) as (sim, _):
         sim[0].start()
