@@ -57,8 +57,9 @@ def main() -> int:
     if given.retention:
         run, kinds = retention.run_seed, ()
     if given.trash:
-        run, kinds = partial(trash.run_seed, fault_seconds=given.seconds or trash.FAULT_SECONDS), trash.KINDS
-        staying = 0
+        run, staying = partial(trash.run_seed, fault_seconds=given.seconds or trash.FAULT_SECONDS), 0
+        # This fault slows the disks, but these runs write too little to saturate them.
+        kinds = tuple(kind for kind in trash.KINDS if kind != "saturated disks")
     tiered = mistakes if given.mistakes else tiering if given.tiering else None
     if tiered is not None:
         run, kinds = partial(tiered.run_seed, fault_seconds=given.seconds or tiered.FAULT_SECONDS), ()
