@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from kbroker.protocol.messages.security import (
     AclCreation,
     DeleteAclsFilter,
@@ -10,8 +12,11 @@ from kbroker.protocol.messages.security import (
 )
 from kbroker.security.acls import Acl, AclFilter
 
+if TYPE_CHECKING:
+    from kbroker.protocol.messages.changes import ChangedAcl
 
-def acl_of(sent: AclCreation | DeleteAclsMatchingAcl) -> Acl:
+
+def acl_of(sent: AclCreation | DeleteAclsMatchingAcl | ChangedAcl) -> Acl:
     """Convert a protocol structure to an `Acl`, without validating it."""
     pattern = sent.resource_pattern_type if isinstance(sent, AclCreation) else sent.pattern_type
     return Acl(
