@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,17 +13,21 @@ from kbroker.cli.arguments import complete_groups, complete_topics
 from kbroker.cli.common import Failure, Session, refuse_dashes, remote, yes_option
 from kbroker.cli.terminal.help_layout import Group
 from kbroker.cli.terminal.output import (
+    PROSE,
     Column,
     Table,
     did_you_mean,
+    heading,
     printable,
     prints,
 )
 from kbroker.config.addresses import plain_host
+from kbroker.errors import ErrorCode, KafkaError
 from kbroker.security.acl_hosts import as_stored, network_of
 from kbroker.security.acls import (
     ANY,
     CLUSTER_NAME,
+    EVERYBODY,
     OPERATIONS_OF,
     WILDCARD,
     Acl,
@@ -33,6 +37,9 @@ from kbroker.security.acls import (
     Permission,
     Resource,
 )
+
+if TYPE_CHECKING:
+    from kbroker.client.admin.topic_access import Access
 
 Named = tuple[Resource, str, Pattern]
 
@@ -48,6 +55,17 @@ ACLS = Table(
     Column("resource_type", "resource type", "`TOPIC`, `GROUP`, `TRANSACTIONAL_ID` or `CLUSTER`."),
     Column("pattern", "pattern", "`LITERAL` or `PREFIXED`."),
     Column("resource", "resource", "The resource's name or prefix, or `*`."),
+)
+READERS = Table(
+    "With --readers, one row for each user and host that the ACLs or the brokers' options treat differently. The row "
+    "with the most specific user and host applies.",
+    Column("topic", "topic", "The topic's name."),
+    Column("principal", "principal", "The user, or `User:*` for all users that have no row."),
+    Column("host", "host", "The client's address or network, or `*` for all other addresses."),
+    Column(
+        "may_read", "may read", "Whether the user may read the topic. Missing if a hidden option decides."
+    ),
+    Column("reason", "reason", "The ACLs or the option that decide.", PROSE),
 )
 
 
@@ -288,29 +306,60 @@ def _check_name(resource: Resource, name: str, pattern: Pattern) -> None:
 @acl.command("list")
 @click.argument("user", required=False, callback=_principal)
 @with_resources
+@click.option("--readers", is_flag=True, help="List only who may read the topics, instead of the ACLs.")
 @remote
-@prints(ACLS)
-async def list_(session: Session, user: str | None, resources: list[Named]) -> None:
+@prints(ACLS, READERS)
+async def list_(session: Session, user: str | None, resources: list[Named], readers: bool) -> None:
     """List all ACLs, or those that apply to a user or a resource.
 
-    Wildcard and prefixed ACLs are listed too if they match.
+    Wildcard and prefixed ACLs are listed too if they match. For a topic, the command also says who may read it,
+    including super users and the effect of DENY ACLs. If the output is piped or JSON, that answer goes to stderr unless
+    you pass --readers.
 
     \b
     Examples:
       kbroker acl list
       kbroker acl list ann --topic orders
+      kbroker acl list --topic orders --readers
     """
-    from kbroker.client.admin import acls
+    from kbroker.client.admin import acls, topic_access
 
+    topics = topic_access.topics_among(resources)
+    if readers and (not topics or len(topics) < len(set(resources))):
+        raise click.UsageError("--readers needs --topic with a topic's full name, and no other resource")
     async with session.cluster() as cluster:
-        found = await acls.applying_to(cluster, user, resources)
+        try:
+            of_all_users = await acls.applying_to(cluster, None, resources)
+        except KafkaError as error:
+            if error.code is ErrorCode.SECURITY_DISABLED and topics:
+                raise KafkaError(error.code, f"every client may read every topic. {error.message}") from None
+            raise
+        found = acls.of_principal(of_all_users, user)
         ignored = await acls.ignored(cluster, found)
-    session.show(ACLS, map(Acl.in_words, found))
+        access, gaps = await topic_access.readers_of(cluster, topics, of_all_users, user)
+    if readers:
+        session.show(READERS, [row._asdict() for row in access])
+    else:
+        session.show(ACLS, map(Acl.in_words, found))
+        _add_readers(session, access)
     if ignored:
-        click.echo(
-            f"warning: this cluster ignores ACLs whose host is a network range until you {acls.UPGRADE}",
-            err=True,
-        )
+        gaps.append(f"this cluster ignores ACLs whose host is a network range until you {acls.UPGRADE}")
+    for gap in gaps:
+        click.echo(f"warning: {gap}", err=True)
+
+
+def _add_readers(session: Session, access: Sequence[Access]) -> None:
+    """Print who may read after the ACLs. Scripts expect only ACLs on stdout, so they get the answer on stderr."""
+    if access and session.is_for_people:
+        click.echo()
+        heading("Who may read (the row with the most specific user and host applies)")
+        session.show(READERS, [row._asdict() for row in access])
+        return
+    for row in access:
+        who = "other users" if row.principal == EVERYBODY else row.principal
+        who += f" from {row.host}" * (row.host != WILDCARD)
+        verb = {True: "may", False: "may not", None: "might"}[row.may_read]
+        click.echo(printable(f"{who} {verb} read {row.topic}: {row.reason}"), err=True)
 
 
 @acl.command()

@@ -16,7 +16,7 @@ from kbroker.errors import KafkaError
 from kbroker.protocol.messages.cluster import DescribeClusterRequest
 from kbroker.provisioning.lockout import cluster_operations
 from kbroker.provisioning.state import Login, State
-from kbroker.security.acls import EVERYBODY, OPERATIONS_OF, Acl, Resource
+from kbroker.security.acls import EVERYBODY, OPERATIONS_OF, Acl, Resource, super_users_in
 
 # The maximum number of concurrent test logins. They overlap because a broker delays its response to a failed login.
 LOGINS_MAX = 8
@@ -69,7 +69,7 @@ async def login_at(cluster: Cluster, acls: Sequence[Acl]) -> Login:
         )
         configs = {each.name: each.value or "" for each in described}
     is_open = configs.get(_OPEN, "").lower() == "true"
-    is_super = principal in [each.strip() for each in configs.get(_SUPER_USERS, "").split(";")]
+    is_super = principal in super_users_in(configs.get(_SUPER_USERS, ""))
     if not is_super and not (is_open and all(acl.resource != Resource.CLUSTER for acl in acls)):
         is_super = await _has_more_than_acls_allow(cluster, principal, acls)
     return Login(principal, is_restricted=not is_super, is_open_by_default=is_open)

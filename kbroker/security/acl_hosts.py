@@ -25,6 +25,10 @@ class Network(NamedTuple):
         """Return the enclosing network that has the shorter prefix `length`."""
         return Network(self.bits, length, self.prefix >> self.length - length)
 
+    def contains(self, other: Network) -> bool:
+        """Tell whether all addresses of `other` are in this network."""
+        return self.length <= other.length and self == other.widened(self.length)
+
 
 def names_network(host: str) -> bool:
     """Tell whether a host is meant as a network. It may be malformed."""

@@ -72,6 +72,11 @@ OPERATIONS_OF: dict[int, int] = {
 }
 
 
+def super_users_in(option: str) -> list[str]:
+    """Return the principals in a value of `super.users`."""
+    return [user for part in option.split(";") if (user := part.strip())]
+
+
 class Acl(NamedTuple):
     """One rule: a principal on a host is allowed or denied an operation on the resources that a pattern names."""
 

@@ -96,6 +96,37 @@ def test_the_acls_of_a_user_or_a_topic_are_those_of_the_command_line(secured):
     assert ["User:annette"] == [row[0] for row in acls_in(anne.get("/acls", q="describe-configs"))]
 
 
+def readers_in(page):
+    rows = re.findall(r'<tr class="reader">.*?</tr>', page.body.decode().replace("<wbr>", ""), re.S)
+    cells = (re.findall(r"<td.*?>(.*?)</td>", row) for row in rows)
+    return [[html.unescape(re.sub(r"<[^>]*>", "", cell)) for cell in row] for row in cells]
+
+
+def test_a_topics_access_tab_says_who_may_read_it_as_far_as_the_user_may_see(secured):
+    acls = [
+        allow("DESCRIBE", "CLUSTER"),
+        allow("READ", "TOPIC", "pay", user="*", prefixed=True),
+        deny("READ", "TOPIC", "payroll", user="<b>eve</b>"),
+    ]
+    everybody = "ALLOW READ on prefix pay for User:*"
+    eve = ["User:<b>eve</b>", "*", "no", f"DENY READ on payroll overrides {everybody}"]
+    others = ["all other users", "*", "yes", everybody]
+    anne = secured.logged_in("anne", *acls)
+
+    assert b'href="/acls?topic=payroll">Access' in anne.get("/topics/payroll/partitions").body
+    page = anne.get("/acls", topic="payroll")
+    assert [eve, others] == readers_in(page)
+    assert "Super users may read too, and are not listed" in page.text
+
+    anne = secured.logged_in("anne", *acls, allow("DESCRIBE_CONFIGS", "CLUSTER"))
+
+    page = anne.get("/acls", topic="payroll")
+    assert [["User:ANONYMOUS", "*", "yes", "super user"], eve, others] == readers_in(page)
+    assert "are not listed" not in page.text
+    assert [eve] == readers_in(anne.get("/acls", topic="payroll", user="<b>eve</b>"))
+    assert [] == readers_in(anne.get("/acls", group="payroll"))
+
+
 @pytest.mark.parametrize("path", [row.path for row in PAGES if not row.path.startswith(("/log", "/schema"))])
 def test_the_commands_that_a_forbidden_page_proposes_open_it(secured, path):
     anne = secured.logged_in("anne")

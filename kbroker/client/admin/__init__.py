@@ -9,7 +9,8 @@
 - `groups` lists, describes and deletes groups, and manages their committed offsets. `group_kinds` describes each type
   of group.
 - `share_offsets` manages a share group's start offsets, and `share_retries` lists its records that wait for redelivery.
-- `acls`, `quotas`, `users` (SCRAM) and `transactions` have the calls for those resources.
+- `acls`, `quotas`, `users` (SCRAM) and `transactions` have the calls for those resources. `topic_access` works out who
+  may read a topic.
 - `maintenance` deletes records, elects leaders and accepts data loss. `moves` asks the controller to balance replicas
   or to remove brokers.
 - `replication_factor` starts a change of the replication factor, considering racks and disk space. It uses the

@@ -74,8 +74,12 @@ async def applying_to(
         AclFilter(kind, name, MATCH if pattern is Pattern.LITERAL else pattern)
         for kind, name, pattern in resources
     ]
-    found = await describe(cluster, filters or [AclFilter()])
-    return [each for each in found if principal is None or each.principal in (principal, EVERYBODY)]
+    return of_principal(await describe(cluster, filters or [AclFilter()]), principal)
+
+
+def of_principal(acls: Sequence[Acl], principal: str | None) -> list[Acl]:
+    """Return the ACLs that apply to a principal, or all of them if it is None."""
+    return [each for each in acls if principal is None or each.principal in (principal, EVERYBODY)]
 
 
 async def ignored(cluster: Cluster, acls: Sequence[Acl]) -> list[Acl]:
@@ -119,7 +123,7 @@ def _covers_host(host: str, other: str) -> bool:
     outer, inner = (network_of(each) or address_of(each) for each in (host, other))
     if outer is None or inner is None:
         return host in (other, WILDCARD)
-    return outer.length <= inner.length and outer == inner.widened(outer.length)
+    return outer.contains(inner)
 
 
 async def create(cluster: Cluster, acls: Sequence[Acl]) -> None:

@@ -6,7 +6,8 @@ from operator import itemgetter
 
 from starlette.responses import Response
 
-from kbroker.client.admin.acls import UPGRADE, applying_to, ignored, principal_of
+from kbroker.client.admin.acls import UPGRADE, applying_to, ignored, of_principal, principal_of
+from kbroker.client.admin.topic_access import readers_of, topics_among
 from kbroker.client.admin.users import describe_users
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
@@ -30,15 +31,17 @@ async def users(page: Page) -> Response:
 
 
 async def acls(page: Page) -> Response:
-    """List all ACLs, or those that apply to a user, a topic or a group, as `kbroker acl list` does."""
+    """List all ACLs, or those that apply to a user, a topic or a group, and who may read that topic."""
     user, names = page.text("user"), {field: name for field in _RESOURCES if (name := page.text(field))}
     resources = [(_RESOURCES[field], name, Pattern.LITERAL) for field, name in names.items()]
     try:
-        found = await applying_to(page.cluster, principal_of(user) if user else None, resources)
+        of_all_users = await applying_to(page.cluster, None, resources)
     except KafkaError as error:
         if error.code != ErrorCode.SECURITY_DISABLED:
             raise
         return page.render("acls.html", rows=page.rows([]), has_authorizer=False)
+    principal = principal_of(user) if user else None
+    found = of_principal(of_all_users, principal)
     wanted, order = _plain(page.text("q")), Order.of(page, ACL_KEYS)
     chosen = [acl for acl in map(Acl.in_words, found) if any(wanted in _plain(each) for each in acl.values())]
     options = [word for field, name in names.items() for word in (f"--{field}", name)]
@@ -48,6 +51,7 @@ async def acls(page: Page) -> Response:
         order=order,
         has_authorizer=True,
         command=page.commands.of("acl list", user or None, *options) if user or names else None,
+        readers=await readers_of(page.cluster, topics_among(resources), of_all_users, principal),
         hidden_count=len(found) - len(chosen),
         upgrade=UPGRADE if await ignored(page.cluster, found) else None,
     )

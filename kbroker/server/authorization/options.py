@@ -7,6 +7,7 @@ import re
 from kbroker.config import Settings
 from kbroker.errors import StartError
 from kbroker.observe import logs
+from kbroker.security.acls import super_users_in
 
 logger = logs.get_logger("security")
 
@@ -32,7 +33,7 @@ def super_users_of(settings: Settings) -> list[str]:
                 f"{name}={builder} is a Java class that kbroker cannot run, so ACLs would not match its "
                 "principal names. Remove the option, and use ssl.principal.mapping.rules"
             )
-    users = [user for part in settings.super_users.split(";") if (user := part.strip())]
+    users = super_users_in(settings.super_users)
     for user in users:
         if not re.fullmatch(r"[A-Z]\w*:.+", user) or re.search(r"[,\s]User:", user):
             raise StartError(

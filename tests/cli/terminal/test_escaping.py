@@ -53,6 +53,7 @@ cluster remove 7 --dry-run
 * acl allow ann read --group NAME-more
 * acl deny ann read --group NAME-more
 * acl list
+acl list --topic jobs --readers
 * acl remove ann read --group NAME-more
 * quota list
 * client list --interval 1
