@@ -22,7 +22,7 @@ from kbroker.cooperative import Steps, Work
 from kbroker.replication.deletion_limits import Held, Limit
 from kbroker.replication.partition import Partition
 from kbroker.replication.replicas import Replicas
-from kbroker.retention.feedback import Reading
+from kbroker.retention.reading import Reading
 from kbroker.storage.retention import Old, bytes_below_start, oldest_of
 
 # The name of an empty marker file in the folder of a replica that has been in sync. A new copy starts without it.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 
 from kbroker.cluster.moves.room import Usage
-from kbroker.retention.feedback import Reading
+from kbroker.retention.reading import Reading
 from kbroker.retention.survey import offload_percent
 from kbroker.storage.directory import LogDirectory
 

@@ -5,7 +5,8 @@ from math import ceil
 
 import pytest
 
-from kbroker.retention.feedback import Decision, Feedback, Reading, Verdict
+from kbroker.retention.feedback import Decision, Feedback, Verdict
+from kbroker.retention.reading import Reading
 
 MB = 1_000_000
 SEGMENT = 2 * MB
