@@ -19,6 +19,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from kbroker.children.secured_marker import MARKER_FILE, is_secured
 from kbroker.errors import StartError
 from kbroker.security import preset
 
@@ -26,16 +27,10 @@ if TYPE_CHECKING:
     from kbroker.config.client_files import ClientAccess
 
 SECRETS_FOLDER = "secure"
-MARKER_FILE = "kbroker-secured.txt"
 PEER_LISTENER = "BROKER"
 _CA_KEY_FILE = f"{preset.CERTS}/ca.key"
 # List options that a user may extend, with their separators. The user's values are appended to the preset values.
 _EXTENDABLE = {"super.users": ";", "sasl.enabled.mechanisms": ","}
-
-
-def is_secured(data_dir: str) -> bool:
-    """Tell whether a secured cluster has used this data directory."""
-    return _exists(f"{data_dir}/{MARKER_FILE}")
 
 
 def conflicting_option(names: Iterable[str]) -> str | None:

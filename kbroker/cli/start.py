@@ -256,7 +256,7 @@ def load(*, port: int | None, overrides: list[str], config: str | None) -> Setti
 
 def _check_secured_data(settings: Settings) -> None:
     """Refuse to serve the directory of a `dev --secure` cluster, or of one of its brokers, without ACLs."""
-    from kbroker.children.secured import is_secured
+    from kbroker.children.secured_marker import is_secured
     from kbroker.errors import StartError
 
     folder = os.path.realpath(settings.log_dir)

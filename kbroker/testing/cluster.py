@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
-from kbroker.children.secured import PEER_LISTENER, Secrets, is_secured
+from kbroker.children.secured import PEER_LISTENER, Secrets
+from kbroker.children.secured_marker import is_secured
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, start_command, voter_count
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.errors import StartError

@@ -17,7 +17,8 @@ import click
 
 from kbroker import __version__
 from kbroker.children.ports import reserve_port
-from kbroker.children.secured import Secrets, conflicting_option, is_secured
+from kbroker.children.secured import Secrets, conflicting_option
+from kbroker.children.secured_marker import is_secured
 from kbroker.children.spawning import BROKERS_MAX, cluster_options, spawn, start_command, voter_count
 from kbroker.cli import GivenPath
 from kbroker.cli.terminal.error_layout import for_stderr

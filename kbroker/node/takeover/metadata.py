@@ -63,8 +63,6 @@ def checked(
     records would stay behind in Kafka's tiered storage, unless `kbroker.adopt.without.remote.records` is set.
     """
     folder = kafka_log_folder(settings)
-    if not partitions and not disk.exists(folder):
-        return None  # a new directory
     if partitions and settings.cluster:
         # A broker with partitions cannot found a cluster, and the cluster that it joins has its own ACLs.
         return None
