@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 import msgspec
 
@@ -18,6 +18,8 @@ A = TypeVar("A")
 BACKUP_METHODS = (16, 17, 18, 19, 20, 21, 22, 25, 26)
 # The reason that a broker without a bucket gives when it rejects one of the `BACKUP_METHODS`.
 NO_BUCKET = "has no kbroker.bucket.url"
+# The number of `KEEP_OFFSETS` in `groups/trash/copies.py`, which is imported when the first such call arrives.
+KEEP_OFFSETS_NUMBER = 40
 
 _encoder = msgspec.msgpack.Encoder(uuid_format="bytes")
 
@@ -32,6 +34,10 @@ class Method(Generic[Q, A]):
         self.number = number
         self.request = request
         self.response = response
+
+
+if TYPE_CHECKING:
+    _Served = tuple[Method[Any, Any], Callable[[Any, Callable[[Any], None]], None]]
 
 
 class Transport(Protocol):
@@ -54,7 +60,8 @@ class Calls:
         self._node_id = node_id
         # The transport is None on a broker that is not part of a cluster.
         self._transport = transport
-        self._served: dict[int, tuple[Method[Any, Any], Callable[[Any, Callable[[Any], None]], None]]] = {}
+        self._served: dict[int, _Served] = {}
+        self._loaders: dict[int, Callable[[], object]] = {}
         if transport is not None:
             transport.serve(self._handle)
 
@@ -62,13 +69,17 @@ class Calls:
         """Register `handle(request, respond)` for a method. The handler must call `respond` once, within a few seconds."""
         self._served[method.number] = method, handle
 
+    def serve_on_demand(self, number: int, load: Callable[[], object]) -> None:
+        """Call `load` at the first call of a method that is not served yet. `load` must call `serve`."""
+        self._loaders[number] = load
+
     def call(self, to: BrokerId, method: Method[Q, A], request: Q, done: Callable[[A | None], None]) -> None:
         """Send a request to a broker, and call `done` once with the response, or with None if the outcome is unknown.
 
         `done` may be called before this method returns.
         """
         if to == self._node_id:
-            return self._served[method.number][1](request, done)
+            return self._find(method.number)[1](request, done)
         if self._transport is None:
             return done(None)
 
@@ -82,10 +93,15 @@ class Calls:
 
         self._transport.call(to, method.number, _encoder.encode(request), on_response)
 
-    def _handle(self, number: int, data: bytes, respond: Callable[[bytes], None]) -> None:
+    def _find(self, number: int) -> _Served:
         if number not in self._served:
-            raise ProtocolError(f"received a call to unknown method {number}")
-        method, handle = self._served[number]
+            if number not in self._loaders:
+                raise ProtocolError(f"received a call to unknown method {number}")
+            self._loaders[number]()
+        return self._served[number]
+
+    def _handle(self, number: int, data: bytes, respond: Callable[[bytes], None]) -> None:
+        method, handle = self._find(number)
         handle(_decode(data, method.request), lambda value: respond(_encoder.encode(value)))
 
 

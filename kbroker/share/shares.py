@@ -14,7 +14,6 @@ from kbroker.cluster.features import RETRY_PAUSES
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC
 from kbroker.cluster.state import Change, ClusterState
 from kbroker.config import Settings
-from kbroker.config.groups import GroupConfig
 from kbroker.cooperative import JobSemaphore, Scheduler, Work
 from kbroker.coordination.alarms import AlarmOwner, Alarms
 from kbroker.coordination.calls import Calls
@@ -31,6 +30,7 @@ from kbroker.share.stored import ShareKey, StoredState
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
+    from kbroker.config.groups import GroupConfig
     from kbroker.share.dead_letters.copier import Copiers, Waiting
     from kbroker.share.dead_letters.reminders import Reminders
     from kbroker.share.partition import PartitionContext, Retries, SharePartition

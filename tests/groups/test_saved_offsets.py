@@ -456,6 +456,16 @@ def test_a_copy_keeps_its_age_whatever_the_senders_clock_says(house):
     assert house.clock.wall_ms() - 3_000 == item.since_ms
 
 
+@pytest.mark.parametrize("has_saved", [False, True])
+def test_a_copy_that_arrives_after_the_coordinator_has_stopped_is_not_written(house, has_saved):
+    if has_saved:
+        house.groups.trash.hurry()
+    house.groups.stop()
+
+    assert [] == send(house, Saved(b"", "g", 5, 5, 7_000, 9, b"\x90"))
+    assert not house.disk.exists(FILE)
+
+
 # -- Deleted groups
 
 

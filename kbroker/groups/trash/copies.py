@@ -17,7 +17,7 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from kbroker.cluster import features
-from kbroker.coordination.calls import Calls, Method
+from kbroker.coordination.calls import KEEP_OFFSETS_NUMBER, Calls, Method
 from kbroker.model import BrokerId
 from kbroker.storage.trash.offsets import size_of
 from kbroker.storage.trash.offsets_file import Saved
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 # The request has the sender's time. The response is [True] once the entries are stored, and [False] if the call must be
 # repeated later.
-KEEP_OFFSETS = Method(40, tuple[int, list[Saved]], list[bool])
+KEEP_OFFSETS = Method(KEEP_OFFSETS_NUMBER, tuple[int, list[Saved]], list[bool])
 
 # The longest time for which the trash delays a shard's writes. It is well below `offsets.commit.timeout.ms`.
 WAIT_SECONDS = 2.0

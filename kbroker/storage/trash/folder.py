@@ -20,6 +20,7 @@ FOLDER = "trash"
 GONE = ".gone"
 # The file with the markers of deleted topics, and the suffix of their replicas' folders.
 MARKERS_FILE = "deleted-topics"
+OFFSETS_FILE = "group-offsets"
 REPLICA = ".replica"
 # The estimated disk space of a folder and its small files, so that many tiny topics count too.
 FOLDER_BYTES = 24 << 10
@@ -37,9 +38,6 @@ class Item(NamedTuple):
 
 class Kind(Protocol):
     """One kind of content, such as deleted topics. It calls `TrashFolder.changed` whenever its items change."""
-
-    def load(self, name: str, path: str) -> None:
-        """Record an entry of the trash folder at startup, if it is of this kind. May raise OSError or ValueError."""
 
     def items(self) -> Iterable[Item]:
         """Return the current items, without using the disk."""

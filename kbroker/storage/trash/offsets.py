@@ -21,7 +21,7 @@ import msgspec
 
 from kbroker.observe import logs
 from kbroker.storage.trash import offsets_file
-from kbroker.storage.trash.folder import Item
+from kbroker.storage.trash.folder import OFFSETS_FILE, Item
 from kbroker.storage.trash.offsets_file import Batch, Found, Saved
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class KeptOffsets:
 
     def __init__(self, folder: TrashFolder) -> None:
         self._folder = folder
-        self._path = f"{folder.path}/{offsets_file.NAME}"
+        self._path = f"{folder.path}/{OFFSETS_FILE}"
         self._entries: dict[int, Saved] = {}
         self._bundles: dict[bytes | int, _Bundle] = {}
         self._dropped: dict[bytes, tuple[int, int]] = {}  # see `Batch`
@@ -176,11 +176,11 @@ class KeptOffsets:
             self._has_removals = True
             self._folder.clock.call_at(self._folder.clock.monotonic(), self._use_file)
 
-    # -- The methods of a `Kind`
+    # -- The methods for `Trash`
 
-    def load(self, name: str, path: str) -> None:
+    def load(self) -> None:
         """Note that the file exists. The first `flush` reads it, so that startup does not wait."""
-        self.has_file |= name.startswith(offsets_file.NAME)
+        self.has_file = True
 
     def items(self) -> Iterator[Item]:
         """Yield an item for each topic, and for each period in which groups were deleted."""

@@ -20,7 +20,6 @@ from kbroker.storage.files.text_files import TEMPORARY, replace_file
 if TYPE_CHECKING:
     from kbroker.seams import Disk
 
-NAME = "group-offsets"
 _HEADER = Struct(">BII")  # the format's version, and the size and CRC of the payload
 _VERSION = 1
 _SEAL = _HEADER.pack(_VERSION, 0, 0)

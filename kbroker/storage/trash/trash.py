@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 from kbroker.cooperative import Work
 from kbroker.observe import logs
 from kbroker.storage.removal import remove_tree
-from kbroker.storage.trash.folder import GONE, MARKERS_FILE, REPLICA, Item, Kind, TrashFolder
-from kbroker.storage.trash.offsets import KeptOffsets
+from kbroker.storage.trash.folder import GONE, MARKERS_FILE, OFFSETS_FILE, REPLICA, Item, Kind, TrashFolder
 from kbroker.storage.trash.records import EarlyRecords
 
 if TYPE_CHECKING:
     from kbroker.seams import Clock, Disk, Threads
     from kbroker.storage.expiry_delay import ExpiryDelay
     from kbroker.storage.removal import Removals
+    from kbroker.storage.trash.offsets import KeptOffsets
     from kbroker.storage.trash.topics import KeptTopics
 
 
@@ -39,9 +39,8 @@ class Trash:
             directory, disk=disk, clock=clock, threads=threads, removals=removals, delay=delay
         )
         self._deleted: KeptTopics | None = None
+        self._offsets: KeptOffsets | None = None
         self.early = EarlyRecords(self.folder)
-        self.offsets = KeptOffsets(self.folder)
-        self.kinds: list[Kind] = [self.early, self.offsets]
         # `TrashKeeper` maintains the size of the items, and of the dropped items whose files are still being removed.
         self.kept_bytes = 0
         self.leaving_bytes = 0
@@ -54,7 +53,6 @@ class Trash:
             from kbroker.storage.trash.topics import KeptTopics
 
             self._deleted = KeptTopics(self.folder)
-            self.kinds.append(self._deleted)
         return self._deleted
 
     @property
@@ -63,13 +61,28 @@ class Trash:
         return self._deleted is not None
 
     @property
+    def offsets(self) -> KeptOffsets:
+        """The saved offsets of groups. Their code is loaded on first use too."""
+        if self._offsets is None:
+            from kbroker.storage.trash.offsets import KeptOffsets
+
+            self._offsets = KeptOffsets(self.folder)
+        return self._offsets
+
+    @property
+    def has_offsets(self) -> bool:
+        """Whether `offsets` is in use."""
+        return self._offsets is not None
+
+    @property
     def size_bytes(self) -> int:
         """The disk space that the trash uses, and gives up whenever something else needs it."""
         return self.kept_bytes + self.leaving_bytes
 
     def items(self) -> list[Item]:
         """Return the items of all kinds."""
-        return [item for kind in self.kinds for item in kind.items()]
+        kinds: list[Kind | None] = [self.early, self._offsets, self._deleted]
+        return [item for kind in kinds if kind is not None for item in kind.items()]
 
     def load(self, *, is_disk_full: bool) -> Work[None]:
         """Read the trash's listing at startup. On a full disk, remove its folders at once, so that recovery has room."""
@@ -88,9 +101,10 @@ class Trash:
                     self.folder.removals.add_folder(path, 0, lambda: None)
                 elif name == MARKERS_FILE or name.endswith(REPLICA):
                     self.deleted.load(name, path)
+                elif name.startswith(OFFSETS_FILE):
+                    self.offsets.load()
                 else:
-                    for kind in self.kinds:
-                        kind.load(name, path)
+                    self.early.load(name, path)
             except (OSError, ValueError) as error:
                 logger.warning("part of the trash not used", what=name, error=str(error))
         self.kept_bytes = sum(each.size_bytes for each in self.items())
