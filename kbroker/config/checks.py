@@ -62,7 +62,8 @@ def check_topic(settings: Settings, configs: Mapping[str, str | None]) -> dict[s
         check_topic_value(name, value)
     overrides = {name: value for name, value in configs.items() if value is not None}
     _check_together(settings.topic_config(overrides))
-    _check_tiering(settings, {}, overrides)
+    if overrides:
+        _check_tiering(settings, {}, overrides)
     return overrides
 
 

@@ -59,8 +59,8 @@ class JobFailures:
 
     def forget(self, tp: TopicPartition) -> None:
         """Reset all counts of a partition whose log was deleted."""
-        for kind in JobKind:
-            self.clear(kind, tp)
+        for counts in self._counts.values():
+            counts.pop(tp, None)
 
     def failing(self, kind: JobKind) -> set[Hashable]:
         """Return the subjects for which a job keeps failing."""
