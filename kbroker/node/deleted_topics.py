@@ -7,7 +7,7 @@ from kbroker.cooperative import Work
 from kbroker.errors import KafkaError, StartError
 from kbroker.model import TopicPartition
 from kbroker.observe import logs
-from kbroker.replication.deleted_replicas import keep_replicas
+from kbroker.replication.deleted_replicas import replicas_to_keep
 from kbroker.server.services import Services
 
 logger = logs.get_logger("node")
@@ -49,7 +49,7 @@ def _expect(services: Services, topic: TrashedTopic, *, may_be_empty: bool = Tru
         had_folder = tp in directory.folders.nameless or str(tp) in directory.folders.deleted_at_start
         return may_be_empty and not (is_lost or had_folder or directory.trash.deleted.replica(*key))
 
-    keep_replicas(
+    expected = replicas_to_keep(
         directory,
         topic,
         services.node_id,
@@ -57,5 +57,6 @@ def _expect(services: Services, topic: TrashedTopic, *, may_be_empty: bool = Tru
         sizes={tp.partition: 0 for tp in partitions if opened.partitions.get(tp) == topic.id},
         is_empty=is_empty,
         watermark_of=lambda tp: directory.checkpoints.watermarks.get(tp, 0),
-        at_startup=True,
     )
+    if expected is not None:
+        directory.trash.deleted.expect([expected], directory.health.reserve, at_startup=True)

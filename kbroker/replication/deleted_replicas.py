@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 from kbroker.model import TopicPartition
 from kbroker.storage.trash.folder import FOLDER_BYTES
-from kbroker.storage.trash.topics import NO_LIMIT
+from kbroker.storage.trash.topics import NO_LIMIT, Expected
 
 if TYPE_CHECKING:
     from kbroker.cluster.commands import TrashedTopic
     from kbroker.storage.directory import LogDirectory
 
 
-def keep_replicas(
+def replicas_to_keep(
     directory: LogDirectory,
     topic: TrashedTopic,
     node_id: int,
@@ -26,9 +26,8 @@ def keep_replicas(
     sizes: Mapping[int, int],
     is_empty: Callable[[TopicPartition], bool],
     watermark_of: Callable[[TopicPartition], int],
-    at_startup: bool = False,
-) -> None:
-    """Have the trash keep a topic's logs when they are deleted, if it has room.
+) -> Expected | None:
+    """Return the logs of a topic that the trash keeps if it has room, or None if this broker has no part of the topic.
 
     `sizes` has the size of each log that has had records, by partition. `is_empty` is asked about the other partitions,
     and returns whether the replica is known never to have had any.
@@ -40,9 +39,7 @@ def keep_replicas(
             limits[index] = NO_LIMIT if is_in_sync else watermark_of(tp)
         elif is_in_sync and is_empty(tp):
             empty.append(index)
-    if limits or empty:
-        trash = directory.trash
-        has_room = limits and trash.folder.has_room(sum(sizes.values()) + FOLDER_BYTES * len(sizes))
-        trash.deleted.expect(
-            topic.id, limits if has_room else {}, empty, directory.health.reserve, at_startup=at_startup
-        )
+    if not (limits or empty):
+        return None
+    has_room = limits and directory.trash.folder.has_room(sum(sizes.values()) + FOLDER_BYTES * len(sizes))
+    return Expected(topic.id, limits if has_room else {}, empty)

@@ -11,6 +11,7 @@ from kbroker.cluster.commands import DeleteTopics
 from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.protocol.messages.topics import DeleteTopicsRequest
 from tests.sim.cluster import SimCluster
 from tests.sim.kept_topics import DAY_MS, entries, files_with, kept, purge, read
 from tests.sim.replicated import create, move, set_for_brokers, until_in_sync, view, write
@@ -325,6 +326,25 @@ def test_the_time_and_the_empty_partitions_survive_the_purge_of_other_topics_and
 
         assert [before.until_ms] == [each.until_ms for each in entries(sim, sim[0])]
         assert expected == kept(sim, sim[0])
+
+
+def test_each_topic_of_one_request_keeps_its_records_and_empty_partitions_through_a_kill():
+    with alone() as sim:
+        sim.start()
+        expected = {name: load(sim, name) for name in ("a", "b", "t")}
+        request = DeleteTopicsRequest(topic_names=list(expected), timeout_ms=5000)
+        sim.wait(sim.client.ask(sim[0], request))
+        *others, _ = entries(sim, sim[0])
+        assert expected == {name: kept(sim, sim[0], name) for name in expected}
+        for entry in others:
+            purge(sim, sim[0], entry)
+        sim.run(3)
+        assert 1 == sim[0].read("trash/deleted-topics").count(b";")
+
+        sim[0].kill()
+        sim.start()
+
+        assert expected["t"] == kept(sim, sim[0])
 
 
 def test_a_topic_config_overrides_the_keep_time_and_the_broker_config_applies_at_once():

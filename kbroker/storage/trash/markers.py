@@ -51,13 +51,13 @@ class MarkerFile:
             self._lines += 1
             yield Marker(UUID(topic_id.decode()), int(since_ms), int(bits, 16), bool(mark))
 
-    def append(self, marker: Marker) -> None:
-        """Add a marker, without syncing it. May raise OSError."""
+    def append(self, markers: Collection[Marker]) -> None:
+        """Add markers, without syncing them. May raise OSError."""
         if not self._lines:
             self._folder.create()
         with closing(self._folder.disk.open(self.path, create=True)) as file:
-            file.append([bytes(marker)])
-        self._lines += 1
+            file.append([b"".join(map(bytes, markers))])
+        self._lines += len(markers)
 
     def is_mostly_obsolete(self, count: int) -> bool:
         """Return whether the file should be rewritten, if only `count` markers are still needed."""

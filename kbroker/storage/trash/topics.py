@@ -16,7 +16,7 @@ until the topic leaves the cluster's list. Startup therefore never mistakes a dr
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -36,13 +36,21 @@ if TYPE_CHECKING:
 
 logger = logs.get_logger("storage")
 
-# The limit in `expect` for a replica that was in sync, and whose records all count.
+# The limit in `Expected` for a replica that was in sync, and whose records all count.
 NO_LIMIT = 1 << 63
 NAME_MAX = 255
 
 _EXTENT = r"(?P<extent>\d+(?:\.\d+){5})"
 _ARRIVING = re.compile(rf"(?P<topic>.+)-(?P<index>\d+)\.(?P<id>[0-9a-f]{{32}})\.{_EXTENT}-trash")
 _REPLICA = re.compile(rf"(?P<id>[0-9a-f]{{32}})-(?P<index>\d+)\.{_EXTENT}{re.escape(REPLICA)}")
+
+
+class Expected(NamedTuple):
+    """What the trash is to keep of a deleted topic on this broker."""
+
+    topic_id: UUID
+    limits: dict[int, int]  # the partitions to keep, each with the offset up to which it is kept
+    empty: list[int]  # the in-sync partitions that have never had a record
 
 
 class Arriving(NamedTuple):
@@ -165,34 +173,34 @@ class KeptTopics:
         """Return whether `expect` has been called for a topic since startup."""
         return topic_id in self.topics and self.topics[topic_id].was_expected
 
-    def expect(
-        self,
-        topic_id: UUID,
-        limits: dict[int, int],
-        empty: Collection[int],
-        reserve: Reserve,
-        *,
-        at_startup: bool,
-    ) -> None:
-        """Keep the partitions in `limits` when they are deleted, each up to the given offset.
+    def expect(self, deleted: Iterable[Expected], reserve: Reserve, *, at_startup: bool) -> None:
+        """Write the markers of deleted topics in one call, and keep their partitions when those are deleted.
 
-        `empty` is ignored if the topic already has a marker. The marker may use the `reserve`, because it matters most on
-        a full disk, where the first folders are removed while others still have to be renamed.
+        A topic's `empty` is ignored if it already has a marker. The markers may use the `reserve`, because they matter most
+        on a full disk, where the first folders are removed while others still have to be renamed.
         """
-        topic = self._topic(topic_id)
-        if topic.was_expected:  # startup has handled the deletion
-            return
-        topic.was_expected = True
-        try:
+        new: list[tuple[KeptTopic, Marker, dict[int, int]]] = []
+        for topic_id, limits, empty in deleted:
+            topic = self._topic(topic_id)
+            if topic.was_expected:  # startup has handled the deletion
+                continue
+            topic.was_expected = True
             if topic.marker is None:
-                marker = Marker(topic_id, topic.since_ms, sum(1 << index for index in empty), at_startup)
-                reserve.spend(partial(self._markers.append, marker))
-                topic.marker, self._is_unsynced = marker, True
+                bits = sum(1 << index for index in empty)
+                new.append((topic, Marker(topic_id, topic.since_ms, bits, at_startup), limits))
+            else:
+                topic.awaited = limits
+        if not new:
+            return
+        try:
+            reserve.spend(partial(self._markers.append, [marker for _, marker, _ in new]))
         except OSError as error:
-            if limits:
+            for topic_id in (marker.topic_id for _, marker, limits in new if limits):
                 logger.warning("deleted topic not kept in the trash", topic_id=topic_id.hex, error=str(error))
         else:
-            topic.awaited = limits
+            self._is_unsynced = True
+            for topic, marker, limits in new:
+                topic.marker, topic.awaited = marker, limits
 
     def refuse(self, topic_id: UUID, index: int) -> None:
         """Do not keep an expected replica after all, because it has lost records."""
