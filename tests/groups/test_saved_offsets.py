@@ -356,6 +356,12 @@ def test_a_damaged_file_is_reported_for_earlier_deletions_only(read, at):
     assert ({}, []) == saved(again, delete(again, "v"))
 
 
+def test_offsets_that_no_broker_reports_are_missing_and_not_empty(read):
+    found = asyncio.run(saved_at([], asker(read), delete(read, "t")))
+
+    assert ({}, ["no running broker reports the topic's saved offsets"]) == (found.groups, found.missing)
+
+
 def drop_all(house):
     for item in list(house.directory.trash.offsets.items()):
         item.drop()

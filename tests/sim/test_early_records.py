@@ -166,6 +166,22 @@ def test_only_what_the_longest_recent_retention_would_keep_is_kept():
         assert [] == files_with(sim[0], b"<3>")
 
 
+def test_two_deletions_keep_their_segments_in_order_through_a_restart_and_expire_separately():
+    with cluster() as sim:
+        fill(sim, 0, 16)
+        cut(sim, 4)
+        skip(sim, 12)
+        cut(sim, 14)
+        sim.stop()
+        sim.start()
+        assert values(0, 16) == copy_of(sim, sim[0])
+
+        skip(sim, 13)
+
+        assert values(4, 16) == copy_of(sim, sim[0])
+        assert [] == files_with(sim[0], b"<3>")
+
+
 def test_a_second_lowering_is_protected_for_a_day_of_its_own():
     with cluster(retention_ms=-1) as sim:
         fill(sim, 0, 4)

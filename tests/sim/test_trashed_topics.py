@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from itertools import count
+from uuid import UUID
 
 import pytest
 
@@ -12,6 +13,7 @@ from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.topics import DeleteTopicsRequest
+from kbroker.protocol.messages.trash import ReadTrashRequest
 from tests.sim.cluster import SimCluster
 from tests.sim.kept_topics import DAY_MS, entries, files_with, kept, purge, read
 from tests.sim.replicated import create, move, set_for_brokers, until_in_sync, view, write
@@ -264,6 +266,30 @@ def test_a_topic_that_is_deleted_during_a_reassignment_is_kept_by_its_former_rep
         assert [{0: b"a"}] == kept(sim, sim[0])
         sim.start(sim[2])
         assert [None] == kept(sim, sim[2])
+
+
+def test_a_broker_that_is_cut_off_does_not_serve_what_the_others_have_purged():
+    with SimCluster() as sim:
+        sim.start()
+        create(sim)
+        write(sim, b"secret")
+        sim.run(0.5)
+        controller = sim.controller()
+        delete(sim, at=controller)
+        lagging = sim.others(controller)[0]
+        (entry,) = entries(sim, lagging)
+        assert [{0: b"secret"}] == kept(sim, lagging)
+        sim.isolate(lagging)
+
+        purge(sim, controller, entry)
+        reading = sim.spawn(sim.client.ask(lagging, ReadTrashRequest(topic_id=entry.topic_id), 0))
+        sim.run(0.3)
+        assert UUID(bytes=entry.topic_id) in lagging.node.services.cluster.state.trashed
+        sim.heal()
+
+        response = sim.wait(reading)
+        assert response.error_code
+        assert not response.records
 
 
 def test_a_broker_that_returns_later_obeys_a_purge():

@@ -260,6 +260,17 @@ def test_an_empty_topic_is_replaced_but_one_with_records_only_on_request(cli, br
     assert (b"k", [("h", b"\xff")]) == (sent.key, list(sent.headers))
 
 
+@pytest.mark.parametrize(("counts", "may_be_restored"), [((3, 2), True), ((3, 1), False), ((3,), False)])
+def test_a_refusal_says_that_the_work_may_be_done_only_if_each_partition_is_long_enough(
+    cli, broker, counts, may_be_restored
+):
+    filled(broker)
+    broker.delete_topic("t")
+    filled(broker, counts=counts)
+
+    assert may_be_restored == ("nothing is left to do" in cli("trash", "restore", "t", code=1).err)
+
+
 def test_an_interim_topic_omits_deleted_records_and_spares_an_earlier_interim_topic(cli, broker):
     filled(broker)
     broker.delete_topic("t")
