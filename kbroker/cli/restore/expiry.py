@@ -12,13 +12,14 @@ records keep aging. Such a restore only warns, as does one of which at most half
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 
 from kbroker.cli.restore.goal import Goal
 from kbroker.client.admin import topic_changes, topics_and_configs
 from kbroker.client.admin.backups import is_allowed
 from kbroker.client.admin.config_sources import OF_THE_TOPIC
 from kbroker.client.cluster import Cluster
+from kbroker.client.preview.broker_layers import default_names, inherited_text, layers_of
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
 from kbroker.config.units import with_amount
 from kbroker.errors import ErrorCode, KafkaError
@@ -113,13 +114,6 @@ async def _of_existing_topic(cluster: Cluster, name: str) -> dict[str, str]:
     return {each.name: each.value or "" for each in described if each.config_source != OF_THE_TOPIC}
 
 
-async def _of_broker(cluster: Cluster, keys: Iterable[str]) -> dict[str, str]:
-    sources = [(key, *source) for key in keys for source in TOPIC_OPTIONS[key].falls_back_to]
-    described = await topics_and_configs.describe_configs(
-        cluster, topics_and_configs.BROKER, str(min(cluster.brokers)), [option for _, option, _ in sources]
-    )
-    values, found = {each.name: each.value for each in described}, dict[str, str]()
-    for key, option, factor in sources:
-        if (text := values.get(option)) is not None:
-            found.setdefault(key, text if factor == 1 else str(int(text) * factor))
-    return found
+async def _of_broker(cluster: Cluster, keys: Collection[str]) -> dict[str, str]:
+    layers = await layers_of(cluster, min(cluster.brokers), default_names(keys))
+    return {key: text for key in keys if (text := inherited_text(layers, key)) is not None}

@@ -29,8 +29,9 @@ from kbroker.client.admin.config_sources import OF_THE_GROUP, OF_THE_TOPIC
 from kbroker.client.cluster import Cluster
 from kbroker.client.commands import ClusterCommands
 from kbroker.client.errors import ClientError
+from kbroker.client.preview.broker_layers import Values
 from kbroker.client.preview.restore_points import restore_point_losses
-from kbroker.client.preview.retention import Values, find_losses
+from kbroker.client.preview.retention import find_losses
 from kbroker.client.tasks import each_result, in_portions
 from kbroker.config.options import DEAD_LETTER_TOPIC
 from kbroker.config.tiering import DELETE_ON_DISABLE, is_tiered

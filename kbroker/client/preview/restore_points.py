@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kbroker.client.admin import topics_and_configs
 from kbroker.client.admin.backups import lacks_bucket
 from kbroker.client.admin.config_sources import OF_ALL_BROKERS, OF_THE_BROKER
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
-from kbroker.client.preview.retention import Values
-from kbroker.config.broker import BROKER_OPTIONS
+from kbroker.client.preview.broker_layers import Values, changed, layers_of, value_of
 from kbroker.config.options import BadValue
 from kbroker.config.units import amount_text
 from kbroker.errors import KafkaError
@@ -50,22 +48,11 @@ async def _lowered(cluster: Cluster, name: str, text: str | None) -> list[tuple[
     source = OF_THE_BROKER if name else OF_ALL_BROKERS
 
     async def values_of(node: int) -> tuple[int, int]:
-        described = await topics_and_configs.describe_configs(
-            cluster, topics_and_configs.BROKER, str(node), [_KEEP]
-        )
-        if not described:
+        if not (before := await layers_of(cluster, node, [_KEEP])):
             return 0, 0  # Apache Kafka has no such config
-        before = {each.source: each.value for each in described[0].synonyms}
-        return _winner(before), _winner(before | {source: text})
+        return value_of(before, _KEEP), value_of(changed(before, source, {_KEEP: text}), _KEEP)
 
     found = await cluster.ask_each([int(name)] if name else list(cluster.brokers), values_of)
     if not found:
         raise ClientError("no broker returned its configs")
     return [(old, new) for old, new in found.values() if new < old]
-
-
-def _winner(by_source: Mapping[int, str | None]) -> int:
-    """Return the value in effect. The lowest source number takes precedence."""
-    option = BROKER_OPTIONS[_KEEP]
-    texts = (text for _, text in sorted(by_source.items()) if text is not None)
-    return int(option.parse(next(texts, str(option.default))))

@@ -36,8 +36,16 @@ from kbroker.client.admin.log_dirs import disk_use
 from kbroker.client.admin.tiers import tiers_of
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, Unreachable
+from kbroker.client.preview.broker_layers import (
+    Layers,
+    Values,
+    changed,
+    default_names,
+    inherited_text,
+    layers_of,
+    value_of,
+)
 from kbroker.client.tasks import each_result, in_portions
-from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.options import BadValue
 from kbroker.config.tiering import REMOTE_STORAGE_ENABLE, is_tiered
 from kbroker.config.topics import RETENTION_SUSPENDED, TOPIC_OPTIONS
@@ -63,14 +71,11 @@ _TOPIC_KEYS = (
     "delete.retention.ms",
     RETENTION_SUSPENDED,
 )
-_DEFAULT_KEYS = tuple(name for key in _TOPIC_KEYS for name, _ in TOPIC_OPTIONS[key].falls_back_to)
+_DEFAULT_KEYS = tuple(default_names(_TOPIC_KEYS))
 _DISK_PERCENT, _DISK_MIN_AGE = "kbroker.retention.disk.percent", "kbroker.retention.disk.min.age.ms"
 _BROKER_KEYS = (*_DEFAULT_KEYS, _DISK_PERCENT, _DISK_MIN_AGE)
 
-Values = Mapping[str, str | None]  # the new values by config name; None unsets a config
 _Policy = dict[str, Any]  # the parsed values of _TOPIC_KEYS, and of a described topic's REMOTE_STORAGE_ENABLE
-# A broker's config values by name and config source; the lowest source number takes precedence.
-_Layers = dict[str, dict[int, str]]
 
 
 class _Limits(NamedTuple):
@@ -203,7 +208,7 @@ async def _by_brokers(cluster: Cluster, name: str, values: Values, *, search_tie
         raise Unreachable(
             "no broker returned its configs. Reading them requires DESCRIBE_CONFIGS on the cluster"
         )
-    after = {node: _changed(layers, source, values) for node, layers in before.items()}
+    after = {node: changed(layers, source, values) for node, layers in before.items()}
     policies = {node: (_defaults(before[node]), _defaults(after[node])) for node in before}
     policies = {node: (old, new) for node, (old, new) in policies.items() if old != new}
     described = await _describe(cluster, [topic.name or "" for topic in topics] if policies else [])
@@ -228,13 +233,12 @@ def _cut_by_defaults(
 
 
 async def _by_full_disks(
-    cluster: Cluster, before: Mapping[int, _Layers], after: Mapping[int, _Layers]
+    cluster: Cluster, before: Mapping[int, Layers], after: Mapping[int, Layers]
 ) -> list[str]:
     """Return a warning for each broker whose disk usage already exceeds a stricter kbroker.retention.disk.percent."""
 
-    def limits(layers: _Layers) -> dict[str, int]:
-        options = (BROKER_OPTIONS[_DISK_PERCENT], BROKER_OPTIONS[_DISK_MIN_AGE])
-        return {each.name: each.parse(_winner(layers, each.name) or str(each.default)) for each in options}
+    def limits(layers: Layers) -> dict[str, int]:
+        return {name: value_of(layers, name) for name in (_DISK_PERCENT, _DISK_MIN_AGE)}
 
     stricter = {}
     for node in before:
@@ -273,54 +277,21 @@ async def _describe(
     return found
 
 
-async def _layers_of_brokers(cluster: Cluster, nodes: list[int] | None = None) -> dict[int, _Layers]:
-    """Return each broker's retention configs by source, or an empty dict if the request is denied.
-
-    The brokers are asked directly, because a topic's synonyms omit log.retention.hours.
-    """
-
-    async def ask(node: int) -> _Layers:
-        return {
-            config.name: {
-                each.source: each.value
-                for each in config.synonyms
-                if each.name == config.name and each.value is not None
-            }
-            for config in await topics_and_configs.describe_configs(
-                cluster, topics_and_configs.BROKER, str(node), list(_BROKER_KEYS)
-            )
-        }
-
+async def _layers_of_brokers(cluster: Cluster, nodes: list[int] | None = None) -> dict[int, Layers]:
+    """Return each broker's retention configs by source, or an empty dict if the request is denied."""
     with suppress(KafkaError):
-        return await cluster.ask_each(nodes or list(cluster.brokers), ask)
+        return await cluster.ask_each(
+            nodes or list(cluster.brokers), lambda node: layers_of(cluster, node, _BROKER_KEYS)
+        )
     return {}
 
 
-def _changed(layers: _Layers, source: int, values: Values) -> _Layers:
-    changed = {name: dict(by_source) for name, by_source in layers.items()}
-    for name, text in values.items():
-        changed.setdefault(name, {}).pop(source, None)
-        if text is not None:
-            changed[name][source] = text
-    return changed
-
-
-def _winner(layers: _Layers, name: str) -> str | None:
-    by_source = layers.get(name)
-    return by_source[min(by_source)] if by_source else None
-
-
-def _defaults(layers: _Layers) -> _Policy:
+def _defaults(layers: Layers) -> _Policy:
     """Return the retention configs that a topic inherits from a broker with the configs in `layers`."""
     policy = {}
     for key in _TOPIC_KEYS:
-        option = TOPIC_OPTIONS[key]
-        policy[key] = option.default
-        for name, factor in option.falls_back_to:
-            if (text := _winner(layers, name)) is not None:
-                value = option.parse(text)
-                policy[key] = value if factor == 1 else max(value * factor, -1)
-                break
+        option, text = TOPIC_OPTIONS[key], inherited_text(layers, key)
+        policy[key] = option.default if text is None else option.parse(text)
     return policy
 
 
