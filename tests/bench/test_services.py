@@ -92,7 +92,7 @@ def load(kafka_faults):
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(240, func_only=True)
 def test_three_groups_read_each_record(load):
     done = subprocess.run([*load, "-commit"], stdout=subprocess.PIPE, text=True, check=True, timeout=200)
@@ -112,7 +112,7 @@ def full_pipe():
     return reader, writer
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(240, func_only=True)
 def test_the_load_fails_without_a_result_if_one_group_misses_records(load, kafka_faults):
     kafka_faults.create_topic("service-0", 6)

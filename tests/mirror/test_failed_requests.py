@@ -12,6 +12,7 @@ from kbroker.protocol.messages.configs import IncrementalAlterConfigsRequest
 from tests.support import failing_requests
 from tests.support.failing_requests import How, each_failure, in_each_way
 from tests.support.inside import Broker
+from tests.support.long import long_except
 from tests.support.mirrors import begin, commit, consumer, join, run, transactional
 
 # A test runs a command once for each of its requests, which takes minutes on a busy machine.
@@ -131,7 +132,7 @@ def test_no_failed_request_hides_an_obstacle_to_a_cut_over(old, obstacle):
     assert obstacle in done.stderr
 
 
-@in_each_way
+@pytest.mark.parametrize("how", long_except(How, How.REJECTED, How.CUT_OFF), ids=lambda how: how.name.lower())
 def test_a_topic_whose_copy_fails_midway_stays_closed_and_is_finished_later(old, how):
     for failure in each_failure(how):
         with target_of(old) as (new, mirror):
@@ -150,7 +151,7 @@ def test_a_topic_whose_copy_fails_midway_stays_closed_and_is_finished_later(old,
             assert ([*TOPICS], records(old)) == (opened(new), records(new))
 
 
-@in_each_way
+@pytest.mark.parametrize("how", long_except(How, How.NO_RESPONSE), ids=lambda how: how.name.lower())
 def test_a_forced_promotion_succeeds_only_with_all_topics_open_and_their_transactions_ended(old, how):
     begin(producer := transactional(old, "slow"), ("u", "open", None, 1))  # noqa: F841 -- keeps it open
     for failure in each_failure(how, only_changes=how is How.NO_RESPONSE):
