@@ -70,12 +70,17 @@ def profile() -> None:
     metavar="URL",
     help="The cluster's schema registry. Its login is copied from $KBROKER_SCHEMA_REGISTRY_LOGIN.",
 )
-@click.option("--read-only", is_flag=True, help="Refuse everything that changes the cluster or its registry.")
+@click.option(
+    "--read-only/--no-read-only",
+    default=None,
+    help="Refuse everything that changes the cluster or its registry [default: only if the replaced profile or the "
+    "--command-config file is read-only].",
+)
 @click.option("--use", is_flag=True, help="Also make it the current profile.")
 @click.option("--replace", is_flag=True, help="Overwrite an existing profile with this name.")
 @local
 def create(
-    name: str, schema_registry: str | None, read_only: bool, use: bool, replace: bool, **flags: Any
+    name: str, schema_registry: str | None, read_only: bool | None, use: bool, replace: bool, **flags: Any
 ) -> None:
     """Create a profile. The --command-config file and the password are copied into it.
 
@@ -96,15 +101,16 @@ def create(
     options = with_flags(load_properties(flags["command_config"]), flags)
     if schema_registry is not None:
         options = with_registry(options, schema_registry, os.environ)
-    if read_only:
+    stays_read_only = read_only is None and _refuses_changes(store.file_of(name))
+    if read_only or stays_read_only:
         options[READ_ONLY] = "true"
-    was_read_only = _is_read_only(store.file_of(name))
+    elif read_only is False:
+        options.pop(READ_ONLY, None)
     file = store.save(name, _checked(options, flags["command_config"] or store.file_of(name)))
     click.echo(printable(f"created profile {name} in {file}"))
-    if was_read_only and not _is_read_only(file):
+    if stays_read_only:
         click.echo(
-            f"warning: profile {name} was read-only, and now allows changes. To keep it read-only, repeat the "
-            "command with --read-only",
+            f"profile {name} stays read-only. To allow changes, repeat the command with --no-read-only",
             err=True,
         )
     if use:
@@ -116,14 +122,14 @@ def create(
         )
 
 
-def _is_read_only(file: Path) -> bool:
-    """Tell whether a profile's file exists, is valid, and forbids changes."""
+def _refuses_changes(file: Path) -> bool:
+    """Tell whether a profile exists and is read-only. An invalid file counts too, because it may have been read-only."""
     from kbroker.cli.connecting.client_settings import is_read_only, load_properties
 
     try:
-        return is_read_only(load_properties(file), file)
+        return os.path.lexists(file) and is_read_only(load_properties(file), file)
     except ClientError:
-        return False
+        return True
 
 
 def _checked(options: dict[str, str], file: Path) -> dict[str, str]:

@@ -97,15 +97,40 @@ def test_a_profile_without_a_password_takes_the_variable_of_each_run(cli, folder
     assert "secret" == settings_in(folder, "p").sasl.password
 
 
-def test_replacing_a_read_only_profile_by_one_that_allows_changes_is_reported(cli):
-    create = ("profile", "create", "prod", "-b", "prod:9092", "--replace")
+def test_a_replaced_profile_stays_read_only_until_the_flag_allows_changes(cli, servers):
+    create = ("profile", "create", "prod", "-b", servers, "--replace")
+    assert "stays read-only" not in cli(*create).err + cli(*create, "--read-only").err
+    assert "stays read-only" not in cli(*create, "--read-only").err
 
-    warned = [
-        "now allows changes" in cli(*create, *flags).err
-        for flags in (["--read-only"], ["--read-only"], [], [])
-    ]
+    assert "stays read-only. To allow changes, repeat the command with --no-read-only" in cli(*create).err
+    assert "read-only" in cli("topic", "create", "replaced", "--profile", "prod", code=1).err
 
-    assert [False, False, True, False] == warned
+    cli(*create, "--no-read-only")
+    assert "stays read-only" not in cli(*create).err
+    cli("topic", "create", "replaced", "--profile", "prod")
+
+
+@pytest.mark.parametrize(
+    ("former", "copied", "flags", "is_read_only"),
+    [
+        ("kbroker.read.only=true", "kbroker.read.only=false", [], True),
+        ("kbroker.read.only=false", "kbroker.read.only=true", [], True),
+        ("kbroker.read.only=true", "kbroker.read.only=true", ["--no-read-only"], False),
+        ("kbroker.read.only=false", "", [], False),
+        ("kbroker.read.only=true # production", "", [], True),
+        ("kbroker.readonly=true", "", [], True),
+    ],
+)
+def test_only_the_flag_makes_a_read_only_or_invalid_profile_writable(
+    cli, folder, tmp_path, former, copied, flags, is_read_only
+):
+    cli("profile", "create", "prod", "-b", "prod:9092")
+    (folder / "prod.properties").write_text(f"bootstrap.servers=prod:9092\n{former}\n")
+    (new := tmp_path / "new.properties").write_text(f"bootstrap.servers=prod:9092\n{copied}\n")
+
+    cli("profile", "create", "prod", "--command-config", new, "--replace", *flags)
+
+    assert is_read_only == ("kbroker.read.only=true" in cli("profile", "print", "prod").out)
 
 
 def test_deleting_the_current_profile_says_which_cluster_is_asked_next(cli):
