@@ -41,6 +41,20 @@ class StoredUsers(Protocol):
     def scram_salt_key(self) -> bytes: ...
 
 
+class PasswordSource(Protocol):
+    """A set of users that logins are checked against: `Users`, or the JAAS users of one listener."""
+
+    def password_id(self, user: str) -> PasswordId:
+        """Return the id of the user's current password."""
+
+    def reload(self, then: Callable[[], None]) -> None:
+        """Reread the users without waiting for the next poll, and call `then`, even if their file is invalid."""
+
+
+# A callback that receives the users that a source has just lost, with their last passwords if those are known.
+OnDeleted = Callable[[PasswordSource, Mapping[str, PasswordId]], None]
+
+
 class _Derived(NamedTuple):
     salt_key: bytes
     password_ids: Mapping[str, bytes]  # by user
@@ -57,6 +71,7 @@ class Users:
         stored: StoredUsers,
         read_passwords: Callable[[], dict[str, str]],
         *,
+        on_deleted: OnDeleted,
         clock: Clock,
         threads: Threads,
         random: Random,
@@ -72,11 +87,7 @@ class Users:
         self._timer: Timer | None = None
         self._stopped = False
         self._logged_failure = ""
-        self._on_deleted: Callable[[Mapping[str, PasswordId]], None] = lambda users: None
-
-    def on_deleted(self, call: Callable[[Mapping[str, PasswordId]], None]) -> None:
-        """Call `call` with the users that have just lost their last credential, and configured users' last passwords."""
-        self._on_deleted = call
+        self._on_deleted = on_deleted
 
     def stored_deleted(self, users: list[str]) -> None:
         """Handle the deletion of users from the cluster state. Those that the configuration names still exist."""
@@ -84,7 +95,7 @@ class Users:
 
     def _report_deleted(self, users: Iterable[str], former: Mapping[str, bytes]) -> None:
         if deleted := {user: former.get(user) for user in users}:
-            self._on_deleted(deleted)
+            self._on_deleted(self, deleted)
 
     def password_id(self, user: str) -> PasswordId:
         """Return the id of the user's current password."""

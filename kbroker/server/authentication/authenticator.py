@@ -63,9 +63,9 @@ class Authenticator:
             from kbroker.server.authentication.login import Login, LoginContext
             from kbroker.server.authentication.mechanisms import Mechanisms
 
-            self._mechanisms = Mechanisms(settings, stored, clock=clock, threads=threads, random=random)
-            users = self._mechanisms.users
-            users.on_deleted(partial(self.revocations.users_deleted, users))
+            self._mechanisms = Mechanisms(
+                settings, stored, self.revocations.users_deleted, clock=clock, threads=threads, random=random
+            )
             checks = StepQueue(self.pending.has_time)
             context = LoginContext(settings, clock, self._mechanisms, self.pending, self.reports, checks)
             self._new_login: Callable[[Connection], Login] = partial(Login, context)

@@ -23,7 +23,7 @@ from kbroker.protocol.messages import APIS
 from kbroker.protocol.messages.security import SaslAuthenticateResponse, SaslHandshakeResponse
 from kbroker.seams import Clock, Timer
 from kbroker.security.sasl.exchange import Accepted, Challenge, Deferred, Exchange, Outcome, Refused
-from kbroker.security.sasl.users import PasswordId
+from kbroker.security.sasl.users import PasswordId, PasswordSource
 from kbroker.server.authentication.mechanisms import Mechanisms
 from kbroker.server.authentication.pending import PendingConnections
 from kbroker.server.authentication.reports import LoginReports
@@ -86,6 +86,7 @@ class Login:
         "_user",
         "_version_requests",
         "password_id",
+        "password_source",
         "password_user",
     )
 
@@ -96,8 +97,9 @@ class Login:
         self._options = context.mechanisms.options[connection.context.listener]
         self._mechanism = ""
         self._user = ""  # set by the first successful exchange
-        # The SCRAM user whose password the client has presented or is presenting. Empty for a token or a JAAS password.
+        # The user whose password the client has presented or is presenting. Empty for a token.
         self.password_user = ""
+        self.password_source: PasswordSource | None = None  # where `password_user` was looked up
         self.password_id: PasswordId = None  # the password that `password_user` had when it was looked up
         self._bare = False  # whether SASL messages are sent without Kafka headers (SaslHandshake v0)
         self._exchange: Exchange | None = None
@@ -165,8 +167,8 @@ class Login:
         """Handle SaslHandshake, which starts a login or a re-authentication."""
         if self._user and not self._begin_renewal(version):
             return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
-        mechanisms = self._context.mechanisms
-        self._options = mechanisms.options[self._connection.context.listener]
+        mechanisms, listener = self._context.mechanisms, self._connection.context.listener
+        self._options = mechanisms.options[listener]
         offered = [name for name in self._options.mechanisms if self._mechanism in ("", name)]
         if mechanism not in offered:
             cure = f"set the client's sasl.mechanism to one of {', '.join(offered)}"
@@ -178,13 +180,13 @@ class Login:
             self._delay(partial(self._close_with, slot, refusal))
             return slot
         self._mechanism, self._bare, self._state = mechanism, version == 0, State.EXCHANGE
-        self._exchange = mechanisms.exchange(self._options, mechanism, self._looked_up)
+        self._exchange = mechanisms.exchange(listener, mechanism, self._looked_up)
         return SaslHandshakeResponse(mechanisms=offered)
 
-    def _looked_up(self, user: str) -> None:
+    def _looked_up(self, source: PasswordSource, user: str) -> None:
         self.password_user = self._user or user  # a re-authentication cannot change the user
         if user == self.password_user:
-            self.password_id = self._context.mechanisms.users.password_id(user)
+            self.password_source, self.password_id = source, source.password_id(user)
 
     def _begin_renewal(self, version: int) -> bool:
         now = self._context.clock.monotonic()

@@ -17,8 +17,9 @@ from kbroker.observe import logs
 from kbroker.seams import Clock, Random, Threads, Timer
 from kbroker.security.credentials import ScramCredential
 from kbroker.security.sasl import plain, scram
-from kbroker.security.sasl.exchange import Exchange
-from kbroker.security.sasl.users import RELOAD_SECONDS, StoredUsers, Users
+from kbroker.security.sasl.exchange import Exchange, Outcome
+from kbroker.security.sasl.jaas_users import JaasUsers
+from kbroker.security.sasl.users import RELOAD_SECONDS, OnDeleted, PasswordSource, StoredUsers, Users
 
 if TYPE_CHECKING:
     from kbroker.security.sasl.jwks import KeySet
@@ -32,7 +33,14 @@ class Mechanisms:
     """The factory that creates the SASL `Exchange` for each login."""
 
     def __init__(
-        self, settings: Settings, stored: StoredUsers, *, clock: Clock, threads: Threads, random: Random
+        self,
+        settings: Settings,
+        stored: StoredUsers,
+        on_deleted: OnDeleted,
+        *,
+        clock: Clock,
+        threads: Threads,
+        random: Random,
     ) -> None:
         self._settings = settings
         self._clock = clock
@@ -52,20 +60,23 @@ class Mechanisms:
                 settings.kbroker_sasl_users_file,
                 self._warn,
             ),
+            on_deleted=on_deleted,
             clock=clock,
             threads=threads.pool("users", 1),
             random=random,
         )
         self.options: dict[str, SaslOptions] = {}  # by listener
+        self._jaas_users = {
+            at.listener: JaasUsers(self._reread_jaas, on_deleted) for at in settings.listeners if at.has_sasl
+        }
 
     def start(self) -> None:
         """Load the SASL options, and reload them after each change.
 
         Raises StartError if a listener's options are invalid.
         """
-        self.options = {
-            at.listener: self._load(at.listener) for at in self._settings.listeners if at.has_sasl
-        }
+        for listener in self._jaas_users:
+            self._use(listener, self._load(listener))
         self._settings.on_change(self._reload)
         if path := self._settings.kbroker_sasl_jaas_file:
             self._follow_jaas_file(path)
@@ -81,6 +92,18 @@ class Mechanisms:
 
         read = partial(self._threads.pool("users", 1).run, partial(read_small, path), on_read)
         self._jaas_timer = self._clock.call_at(self._clock.monotonic() + RELOAD_SECONDS, read)
+
+    def _reread_jaas(self, then: Callable[[], None]) -> None:
+        def on_read(content: bytes | None, error: BaseException | None) -> None:
+            if self._jaas_timer is not None:
+                self._reload()
+            then()
+
+        if path := self._settings.kbroker_sasl_jaas_file:
+            # `_reload` reads the file on the event loop, so first find out in a thread that a read does not hang.
+            self._threads.pool("users", 1).run(partial(read_small, path), on_read)
+        else:
+            then()
 
     def _warn(self, sentence: str) -> None:
         """Log a warning only once, because the files that cause it are reread periodically."""
@@ -118,22 +141,34 @@ class Mechanisms:
                 # with PLAIN.
                 options = replace(options, plain_passwords={})
             if options != before:
-                self.options[listener] = options
+                self._use(listener, options)
                 logger.info("changed SASL options taken", listener=listener)
 
-    def exchange(self, options: SaslOptions, mechanism: str, on_lookup: Callable[[str], None]) -> Exchange:
-        """Return a new exchange of an enabled mechanism. It calls `on_lookup` before it looks up a name in `users`."""
+    def _use(self, listener: str, options: SaslOptions) -> None:
+        self.options[listener] = options
+        self._jaas_users[listener].update(options.plain_passwords or {})
+
+    def exchange(
+        self, listener: str, mechanism: str, on_lookup: Callable[[PasswordSource, str], None]
+    ) -> Exchange:
+        """Return a new exchange of an enabled mechanism. It calls `on_lookup` before it looks up a user's password."""
+        options, jaas_users = self.options[listener], self._jaas_users[listener]
 
         def find(user: str, scram_mechanism: scram.Mechanism) -> tuple[ScramCredential, bool]:
-            on_lookup(user)
+            on_lookup(self.users, user)
             return self.users.find(user, scram_mechanism)
+
+        def check_listed(user: str, password: str) -> Outcome:
+            on_lookup(jaas_users, user)
+            # Do not use the passwords in `options`, because the user may have been deleted since the exchange began.
+            return plain.check_listed(jaas_users.passwords, user, password)
 
         if mechanism in scram.BY_NAME:
             nonce = f"{self._random.getrandbits(NONCE_BITS):x}"
             return scram.ScramServer(scram.BY_NAME[mechanism], find, nonce)
         if mechanism == PLAIN:
             if options.plain_passwords is not None:
-                return plain.PlainServer(partial(plain.check_listed, options.plain_passwords))
+                return plain.PlainServer(check_listed)
             # Use a single thread, so that a flood of wrong passwords occupies at most one core.
             return plain.PlainServer(partial(plain.check_derived, find, self._threads.pool("logins", 1)))
         from kbroker.security.sasl.oauth import OAuthServer

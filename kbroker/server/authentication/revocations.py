@@ -5,8 +5,9 @@ client would therefore keep its access for as long as it stays connected.
 
 Users
 -----
-A user is deleted when it has no credential left, either in the cluster state or in the configuration. The connections
-that it has at that moment are closed DELETED_USER_SECONDS later, after the users file has been read once more. A
+A user is deleted when it has no credential left, either in the cluster state or in the configuration. A JAAS user is
+deleted, on one listener, when that listener's JAAS configuration no longer lists it. The connections that a user has at
+that moment are closed DELETED_USER_SECONDS later, after the users file or JAAS file has been read once more. A
 connection stays open if the user exists again by then with the password with which that connection logged in. A changed
 password alone closes nothing, so that a rotation causes no outage.
 
@@ -29,7 +30,7 @@ from kbroker.observe import logs
 from kbroker.seams import Clock
 
 if TYPE_CHECKING:
-    from kbroker.security.sasl.users import PasswordId, Users
+    from kbroker.security.sasl.users import PasswordId, PasswordSource
     from kbroker.server.authentication.login import Login
 
 logger = logs.get_logger("security")
@@ -37,7 +38,7 @@ logger = logs.get_logger("security")
 # The time for which a deleted user keeps its connections. Java and kafka-python consumers fail if a login is refused, so
 # a user that is only briefly absent must be back before its clients reconnect.
 DELETED_USER_SECONDS = 10.0
-# The longest wait for the users file after that time, so that a read which hangs cannot prevent a revocation.
+# The longest wait for the users file or JAAS file after that time, so that a read which hangs cannot prevent a revocation.
 RELOAD_SECONDS_MAX = 5.0
 # The number of recent certificates whose bytes are shared by all connections that present them.
 CERTIFICATES_SHARED = 256
@@ -54,14 +55,14 @@ class Revocations:
         self._shared = lru_cache(CERTIFICATES_SHARED)(bytes)
         self._crls: dict[str, Sequence[str]] = {}  # the PEM lists of each listener's last reload
 
-    def users_deleted(self, users: Users, deleted: Mapping[str, PasswordId]) -> None:
+    def users_deleted(self, users: PasswordSource, deleted: Mapping[str, PasswordId]) -> None:
         """Schedule the close of the connections that these users have now. `deleted` has their last passwords."""
         when, found = self._clock.monotonic() + DELETED_USER_SECONDS, []
         for connection, login in self._logins.items():
+            if login.password_source is not users or login.password_user not in deleted:
+                continue
             # A user that is deleted again gets a new delay, but only for the password with which it had come back.
-            if login.password_user in deleted and (
-                connection not in self._close_at or login.password_id == deleted[login.password_user]
-            ):
+            if connection not in self._close_at or login.password_id == deleted[login.password_user]:
                 self._close_at[connection] = when
                 found.append(connection)
         if found:
@@ -69,7 +70,7 @@ class Revocations:
             self._clock.call_at(when, partial(users.reload, close))
             self._clock.call_at(when + RELOAD_SECONDS_MAX, close)
 
-    def _close_unless_back(self, users: Users, connections: list[Connection], when: float) -> None:
+    def _close_unless_back(self, users: PasswordSource, connections: list[Connection], when: float) -> None:
         by_user: dict[str, list[Connection]] = {}
         for connection in connections:
             if self._close_at.get(connection) == when:

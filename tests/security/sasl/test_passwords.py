@@ -108,7 +108,7 @@ def test_a_decoy_lets_nobody_in_even_with_a_right_proof():
 def test_an_unknown_user_has_one_salt_on_all_brokers_and_after_restarts():
     def salt(state, seed, user="nobody", mechanism=SHA_256):
         return (
-            Users(state, dict, clock=None, threads=None, random=random.Random(seed))
+            Users(state, dict, on_deleted=None, clock=None, threads=None, random=random.Random(seed))
             .find(user, mechanism)[0]
             .salt
         )

@@ -448,6 +448,95 @@ def test_a_jaas_user_of_the_same_name_keeps_its_connection():
     assert [False, True] == [each.closed for each in clients]
 
 
+def jaas_module(**passwords):
+    users = " ".join(f'user_{user}="{password}"' for user, password in passwords.items())
+    return f"PlainLoginModule required {users};"
+
+
+def write_jaas(path, **passwords):
+    path.write_text(f"KafkaServer {{ {jaas_module(**passwords)} }};")
+
+
+@pytest.fixture
+def jaas_file(tmp_path):
+    write_jaas(path := tmp_path / "jaas.conf", ann="secret", ed="secret", flo="secret", gus="secret")
+    return path
+
+
+@pytest.fixture
+def jaas_listener(jaas_file):
+    return SaslListener({"kbroker.sasl.jaas.file": str(jaas_file)})
+
+
+def test_a_user_that_leaves_the_jaas_file_loses_its_plain_connections(jaas_listener, jaas_file, caplog):
+    caplog.set_level("INFO")
+    scram_namesake = logged_in(jaas_listener, "ann")
+    clients = [logged_in(jaas_listener, user, "PLAIN") for user in ("ann", "ann", "ed", "flo", "gus")]
+
+    write_jaas(jaas_file, ed="another", flo="", gus="secret")
+    jaas_listener.wait(RELOAD_MS)
+    jaas_listener.wait(9_999)
+    assert not any(each.closed for each in clients)
+    jaas_listener.wait(2)
+
+    assert [False, True, True, False, True, False] == [each.closed for each in (scram_namesake, *clients)]
+    assert "user=ann connections=2" in caplog.text
+
+
+def test_a_jaas_user_that_is_back_at_the_last_moment_needs_the_same_password(jaas_listener, jaas_file):
+    clients = [logged_in(jaas_listener, user, "PLAIN") for user in ("ed", "flo", "gus")]
+    write_jaas(jaas_file)
+    for ms in RELOAD_MS, 6_000, 3_999:
+        jaas_listener.wait(ms)
+
+    write_jaas(jaas_file, ed="secret", flo="another")
+    jaas_listener.wait(2)  # the next poll is a second later
+
+    assert [False, True, True] == [each.closed for each in clients]
+
+
+@pytest.mark.parametrize("content", ["", 'KafkaServer { PlainLoginModule required user_ann="secret"', None])
+def test_an_empty_truncated_or_missing_jaas_file_closes_nothing(jaas_listener, jaas_file, content):
+    client = logged_in(jaas_listener, "ed", "PLAIN")
+
+    jaas_file.unlink() if content is None else jaas_file.write_text(content)
+    for _ in range(5):
+        jaas_listener.wait(RELOAD_MS)
+
+    assert not client.closed
+
+
+def test_a_jaas_user_cannot_complete_a_login_that_began_before_its_deletion(jaas_listener, jaas_file):
+    client = jaas_listener.connect()
+    handshake(client, "PLAIN")
+    write_jaas(jaas_file, ann="secret")
+    jaas_listener.wait(RELOAD_MS)
+
+    assert authenticate(client, b"\0ed\0secret") is None
+
+    assert ErrorCode.SASL_AUTHENTICATION_FAILED == client.receive_after(101).error_code
+
+
+@pytest.mark.parametrize("kept", [{"flo": "secret"}, {}], ids=["one user", "all users"])
+def test_a_dynamic_jaas_config_deletes_users_only_on_its_own_listener(kept):
+    option = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
+    listener = SaslListener(
+        {
+            "listeners": "SASL_PLAINTEXT://localhost:0,OTHER://localhost:0",
+            "listener.security.protocol.map": "SASL_PLAINTEXT:SASL_PLAINTEXT,OTHER:SASL_PLAINTEXT",
+            "sasl.jaas.config": jaas_module(ed="secret", flo="secret"),
+        }
+    )
+    clients = [logged_in(listener, user, "PLAIN") for user in ("ed", "flo")]
+    listener.NAME = "OTHER"
+    clients.append(logged_in(listener, "ed", "PLAIN"))
+
+    listener.house.settings.apply_dynamic("1", {option: jaas_module(**kept)})
+    listener.wait(10_001)
+
+    assert [True, not kept, False] == [each.closed for each in clients]
+
+
 def test_a_snapshot_reports_the_users_that_it_removes():
     credentials = {SHA_256.code: SHA_256.derive("secret", b"salt", 4096)}
     ahead, behind = ClusterState(), ClusterState()
