@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import TYPE_CHECKING
 
 from kbroker.cluster.peers import OnClose, OnFrame
 from kbroker.net.buffers import Budget, Buffers
@@ -11,6 +12,9 @@ from kbroker.net.connection import Connection
 from kbroker.peers.wire import Wire
 from kbroker.seams import Net, Threads
 from kbroker.turn import Turn
+
+if TYPE_CHECKING:
+    from kbroker.security.certificates import PeerCertificate
 
 # Inter-broker frames have no practical size limit, because a follower must be able to fetch any stored batch, even one that
 # was accepted under a higher size limit.
@@ -27,6 +31,7 @@ class FurtherConnections:
         self._new = partial(Connection, net=net, turn=turn, threads=threads, frame_size_max=FRAME_BYTES_MAX)
         self._buffers: Buffers | None = None
         self._open: dict[Connection, OnClose] = {}
+        self._chains: dict[Connection, PeerCertificate | None] = {}
 
     def add(self, wire: Wire, peer: int, on_frame: OnFrame, on_close: OnClose) -> Connection:
         """Take over the socket of a `Wire` that has completed its handshake, and return it as a `Connection`."""
@@ -43,6 +48,7 @@ class FurtherConnections:
             context=peer,
         )
         self._open[connection] = on_close
+        self._chains[connection] = wire.chain
         return connection
 
     def check(self) -> None:
@@ -55,6 +61,10 @@ class FurtherConnections:
         """Close the connections to and from a broker."""
         self._close(lambda connection: connection.context == peer)
 
+    def close_revoked(self, is_revoked: Callable[[PeerCertificate | None], bool]) -> None:
+        """Close the connections that were opened with a certificate that is now revoked."""
+        self._close(lambda connection: is_revoked(self._chains.get(connection)))
+
     def close(self) -> None:
         """Close all connections."""
         self._close(lambda _: True)
@@ -64,4 +74,5 @@ class FurtherConnections:
             connection.close()
 
     def _closed(self, connection: Connection, error: BaseException | None) -> None:
+        del self._chains[connection]
         self._open.pop(connection)(connection, error)

@@ -234,7 +234,9 @@ class _Handshake:
         return self._begin(wire, other)
 
     def _admits(self, wire: Wire, other: Hello) -> bool:
-        refusal = self._tools.host.admit(self._own(), other, wire.certificate())
+        # TLS has checked the revocation lists from the start of this handshake, which may have been replaced since.
+        refusal = self._tools.tls.check_revocation(wire.chain)
+        refusal = refusal or self._tools.host.admit(self._own(), other, wire.certificate())
         if refusal is not None:
             self._refuse(wire, refusal)
         return refusal is None

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
 from kbroker.errors import StartError
+from kbroker.peers.admission import Kind
+from kbroker.peers.messages import Refusal
 from kbroker.seams import Clock
 
 if TYPE_CHECKING:
+    from kbroker.security.certificates import PeerCertificate
     from kbroker.security.watched_tls import WatchedTls
 
 
@@ -64,11 +68,27 @@ class LinkTls:
 
         Otherwise a certificate revocation would be missed if its file became unusable before the next connection.
         """
-        for watched in filter(None, (*self._accepting.values(), self._opening)):
+        for watched in self._all():
             watched.look()
 
+    def on_change(self, call: Callable[[], None]) -> None:
+        """Call `call` whenever `check_revocation` may have a new result."""
+        for watched in self._all():
+            watched.on_crls(lambda _: call())
+
+    def check_revocation(self, chain: PeerCertificate | None) -> Refusal | None:
+        """Return a refusal if the current revocation lists name a peer's certificate, or a CA above it."""
+        for lists in filter(None, (watched.revocation_lists for watched in self._all())):
+            if chain is not None and (subject := lists.revoked_subject(chain)) is not None:
+                cure = "install a new certificate in ssl.keystore.location of the revoked broker"
+                return Refusal(Kind.CERTIFICATE, f"certificate revoked: {subject:.200}", cure)
+        return None
+
+    def _all(self) -> list[WatchedTls]:
+        return list(filter(None, (*self._accepting.values(), self._opening)))
+
     def _reload(self) -> None:
-        for watched in filter(None, (*self._accepting.values(), self._opening)):
+        for watched in self._all():
             with suppress(StartError):  # the listener logs the error, and the previous context stays in use
                 watched.reload()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ssl
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from kbroker.cluster.peers import QUEUED_BYTES_MAX
 from kbroker.errors import ProtocolError
@@ -20,6 +20,9 @@ from kbroker.peers.addresses import Address
 from kbroker.peers.messages import HEADER, HELLO_BYTES_MAX
 from kbroker.seams import Buffer, Net
 from kbroker.turn import Turn
+
+if TYPE_CHECKING:
+    from kbroker.security.certificates import PeerCertificate
 
 READ_BYTES = 64 << 10
 # Queued frames are joined into one send until they reach this size.
@@ -47,6 +50,8 @@ class Wire:
         self._scratch = scratch
         self._tls = self._shaking_hands = isinstance(sock, ssl.SSLSocket)
         self._stream: Stream = TlsStream(sock) if self._tls else Plain(sock)
+        # The peer's certificate with its CAs. None without TLS, and until the TLS handshake is complete.
+        self.chain: PeerCertificate | None = None
         self._schedule_step: Callable[[Step], None] | None = None
         self._frame_bytes_max = HELLO_BYTES_MAX
         self._received = bytearray()
@@ -155,7 +160,9 @@ class Wire:
         except ssl.SSLWantWriteError:
             self._net.watch(self._sock, self._on_ready, self._on_ready)
             return False
-        self._shaking_hands = False
+        from kbroker.security.certificates import peer_certificate_of
+
+        self._shaking_hands, self.chain = False, peer_certificate_of(self._sock)
         self._net.watch(self._sock, self._on_ready)
         self._write()
         return True

@@ -73,6 +73,19 @@ class Names(NamedTuple):
     public_key: bytes
 
 
+class PeerCertificate(NamedTuple):
+    """The verified certificate of a connection's peer, in DER, and the CA certificates above it."""
+
+    der: bytes
+    issuers: tuple[Names, ...]
+
+
+def peer_certificate_of(sock: ssl.SSLSocket) -> PeerCertificate | None:
+    """Return the peer's certificate after a handshake, or None. The issuers are known if the context has a `ChainCheck`."""
+    der = sock.getpeercert(binary_form=True)
+    return None if der is None else PeerCertificate(der, getattr(sock, "issuers", ()))
+
+
 def names_of(der: bytes) -> Names:
     """Return the identifying fields of a certificate. Raises ValueError if it cannot be parsed."""
     try:

@@ -49,6 +49,11 @@ class Truststore(NamedTuple):
     # certificates that these CRLs revoke.
     unusable_crls: tuple[str, ...] = ()
 
+    @property
+    def all_crls(self) -> tuple[str, ...]:
+        """The CRLs that revoke certificates, whether or not they are passed to OpenSSL."""
+        return self.crls + self.unusable_crls
+
 
 def read_keystore(options: TlsOptions, *, whole: bool = False) -> Keystore:
     """Read the keystore that `options` specify. With `whole`, reject a file that ends inside a PEM block."""

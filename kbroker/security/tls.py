@@ -199,7 +199,7 @@ def _load_certificates(context: ssl.SSLContext, truststore: Truststore) -> None:
         raise StartError(
             f"{truststore.where} cannot be loaded ({reason}). Check it with `openssl x509 -noout -text -in FILE`."
         ) from None
-    if truststore.crls or truststore.unusable_crls:
+    if truststore.all_crls:
         _load_revocations(context, truststore)
 
 

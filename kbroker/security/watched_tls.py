@@ -7,9 +7,10 @@ connections can use `on_crls` to close those whose certificate was revoked.
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from kbroker.config import Settings, TlsOptions
 from kbroker.errors import StartError
@@ -18,6 +19,9 @@ from kbroker.seams import Clock
 from kbroker.security.certificates import Validity, validity
 from kbroker.security.stores import Keystore, Truststore, files_of_store, read_keystore, read_truststore
 from kbroker.security.tls import Context, client_context, server_context
+
+if TYPE_CHECKING:
+    from kbroker.security.revocation import RevocationLists
 
 logger = logs.get_logger("server")
 
@@ -46,15 +50,15 @@ class WatchedTls:
             self._fields["links"] = "to brokers" if client else "from brokers"
         self._next_look = clock.monotonic() + LOOK_SECONDS
         self._logged_failure = ""
-        self._on_crls: Callable[[Sequence[str]], None] = lambda crls: None
+        self._on_crls: Callable[[RevocationLists | None], None] = lambda lists: None
         options = settings.tls(listener)
         # The options and file metadata of the last load, or None if part of it was rejected and must be retried. The
         # metadata is read before the contents, so that a file that changes in between is read again.
         self._loaded: object = (options, _stamps(options))
         self._use(options, read_keystore(options), read_truststore(options))
 
-    def on_crls(self, call: Callable[[Sequence[str]], None]) -> None:
-        """Call `call` after each change, with all PEM revocation lists that new connections are checked against."""
+    def on_crls(self, call: Callable[[RevocationLists | None], None]) -> None:
+        """Call `call` with `revocation_lists` after each change of the options or files."""
         self._on_crls = call
 
     def context(self) -> Context:
@@ -76,7 +80,7 @@ class WatchedTls:
             keystore, faults = self._keystore, [*faults, str(error)]
         if (options, keystore, truststore) != (self._options, self._keystore, self._truststore):
             self._use(options, keystore, truststore)
-            self._on_crls(() if truststore is None else truststore.crls + truststore.unusable_crls)
+            self._on_crls(self.revocation_lists)
             self._warn_if_links_fail()
         if faults:
             raise StartError(" ".join(dict.fromkeys(faults)))
@@ -134,6 +138,7 @@ class WatchedTls:
 
     def _use(self, options: TlsOptions, keystore: Keystore, truststore: Truststore | None) -> None:
         self._context = self._build(options, keystore, truststore)
+        self._prepare_revocations(truststore)
         self._options, self._keystore, self._truststore = options, keystore, truststore
         self.own = validity(keystore.chain[0])
         self.chain = list(filter(None, map(validity, keystore.chain[1:])))
@@ -150,6 +155,19 @@ class WatchedTls:
 
             self.crls = latest_validities(truststore)
             self.issuers_without_crl = issuers_without_crl(truststore)
+
+    def _prepare_revocations(self, truststore: Truststore | None) -> None:
+        # The lists that new connections are checked against, or None if there are none.
+        self.revocation_lists: RevocationLists | None = None
+        if truststore is None:
+            return
+        from kbroker.security.revocation import ChainCheck, RevocationLists
+
+        if truststore.all_crls:
+            self.revocation_lists = RevocationLists(truststore)
+        else:  # the context has no check yet, but a later CRL may revoke a CA of its peers
+            classes = ChainCheck(truststore).connection_classes()
+            self._context.sslsocket_class, self._context.sslobject_class = classes
 
     def _build(self, options: TlsOptions, keystore: Keystore, truststore: Truststore | None) -> Context:
         if self._client:

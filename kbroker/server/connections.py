@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
@@ -19,6 +19,7 @@ from kbroker.server.dispatch import FrameHandler, Peer
 from kbroker.turn import Turn
 
 if TYPE_CHECKING:
+    from kbroker.security.revocation import RevocationLists
     from kbroker.server.authentication.authenticator import Authenticator
 
 # The number of idle checks per connections.max.idle.ms. An idle connection is closed at most one check interval late.
@@ -133,10 +134,10 @@ class Connections:
         """Let `authenticator` authenticate the connections of its listeners, until `close_all` stops it."""
         self._authenticators = dict.fromkeys(authenticator.listeners, authenticator)
 
-    def close_revoked(self, listener: str, crls: Sequence[str]) -> None:
-        """Close a listener's connections whose client certificate is in one of these PEM revocation lists."""
+    def close_revoked(self, listener: str, lists: RevocationLists | None) -> None:
+        """Close a listener's connections whose client certificate, or a CA above it, is in these revocation lists."""
         if authenticator := self._authenticators.get(listener):
-            authenticator.revocations.crls_changed(listener, crls)
+            authenticator.revocations.crls_changed(listener, lists)
 
     def add(
         self, sock: Any, address: Any, listener: str, dispatcher: FrameHandler, secure: Secure | None

@@ -5,8 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
 
 from kbroker.config import Settings
 from kbroker.cooperative import JobGroup
@@ -14,6 +14,9 @@ from kbroker.net.tls_stream import TlsStream
 from kbroker.observe import logs
 from kbroker.seams import Clock
 from kbroker.security.watched_tls import WatchedTls
+
+if TYPE_CHECKING:
+    from kbroker.security.revocation import RevocationLists
 
 logger = logs.get_logger("server")
 
@@ -40,8 +43,8 @@ class TlsListener:
         """Check the TLS files and expiry dates periodically until `jobs` is cancelled, even if no client connects."""
         jobs.every(WATCH_SECONDS, self._check).wake()
 
-    def on_crls(self, call: Callable[[Sequence[str]], None]) -> None:
-        """Call `call` with the PEM revocation lists whenever the TLS options or files have changed."""
+    def on_crls(self, call: Callable[[RevocationLists | None], None]) -> None:
+        """Call `call` with the revocation lists, or None, whenever the TLS options or files have changed."""
         self._tls.on_crls(call)
 
     def _check(self) -> None:

@@ -96,7 +96,7 @@ class Member:
             self.clients.append((listener, None))
         sock.close()
 
-    def close_revoked(self, listener, crls):
+    def close_revoked(self, listener, lists):
         """Stand in for `Connections`. No client is connected, because `add` closes each socket."""
 
     def stop(self):

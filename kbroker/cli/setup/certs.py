@@ -207,7 +207,7 @@ def revoke(name: str, folder: Path, yes: bool) -> None:
         count = store.revoke(name)
         click.echo(
             f"revoked {count} certificate{'s' * (count != 1)} of {name}: "
-            f"brokers disconnect and refuse its clients once they have the new {store.path(AUTHORITY)}"
+            f"brokers close its connections and refuse new ones once they have the new {store.path(AUTHORITY)}"
         )
 
 

@@ -22,6 +22,7 @@ from kbroker.server.connection_warnings import ConnectionWarnings
 
 if TYPE_CHECKING:
     from kbroker.net.tls_stream import TlsStream
+    from kbroker.security.certificates import PeerCertificate
     from kbroker.security.sasl.users import Credentials, StoredUsers
     from kbroker.server.authentication.login import Login
     from kbroker.server.authentication.mechanisms import Mechanisms
@@ -122,7 +123,7 @@ class Authenticator:
         if stream is not None:
             stream.shake_hands_by(self._new_handshake(connection, stream, self._take_certificate))
 
-    def _take_certificate(self, connection: Connection, certificate: bytes | None) -> None:
+    def _take_certificate(self, connection: Connection, certificate: PeerCertificate | None) -> None:
         """Set the principal of an SSL listener's client from its verified certificate. SASL connections are skipped."""
         if certificate is not None and not self.revocations.admit(connection, certificate):
             return
@@ -133,7 +134,7 @@ class Authenticator:
             return
         peer = connection.context
         try:
-            subject = self._subject_of(certificate)
+            subject = self._subject_of(certificate.der)
         except ValueError:
             subject = ""
         user = subject and self._rules[peer.listener].user_of(subject)

@@ -22,6 +22,7 @@ from threading import Lock
 from kbroker.net.connection import Connection
 from kbroker.net.tls_stream import TlsStream
 from kbroker.seams import Threads
+from kbroker.security.certificates import PeerCertificate, peer_certificate_of
 from kbroker.server.authentication.step_queue import StepQueue
 
 # The default number of Kafka's network threads, in which Kafka runs its TLS handshakes.
@@ -38,14 +39,14 @@ class ThreadedHandshake:
         self,
         connection: Connection,
         stream: TlsStream,
-        on_established: Callable[[Connection, bytes | None], None],
+        on_established: Callable[[Connection, PeerCertificate | None], None],
         *,
         first_steps: StepQueue,
         threads: Threads,
     ) -> None:
         """Create a handshake that calls `on_established` before any request is read.
 
-        The callback receives the client's verified certificate in DER, or None if the client sent none.
+        The callback receives the client's verified certificate, or None if the client sent none.
         """
         self._connection = connection
         self._stream = stream
@@ -76,22 +77,22 @@ class ThreadedHandshake:
         self._abandoned = True
         return self._socket_lock.acquire(blocking=False)
 
-    def _work(self, sock: ssl.SSLSocket) -> bytes | None:
+    def _work(self, sock: ssl.SSLSocket) -> PeerCertificate | None:
         if not self._socket_lock.acquire(blocking=False):
             return None
         try:
             sock.do_handshake()
-            return sock.getpeercert(binary_form=True)
+            return peer_certificate_of(sock)
         finally:
             self._socket_lock.release()
             if self._abandoned and self._socket_lock.acquire(blocking=False):
                 sock.close()
 
-    def _first_ended(self, certificate: bytes | None, error: BaseException | None) -> None:
+    def _first_ended(self, certificate: PeerCertificate | None, error: BaseException | None) -> None:
         self._first_steps.step_ended()
         self._ended(certificate, error)
 
-    def _ended(self, certificate: bytes | None, error: BaseException | None) -> None:
+    def _ended(self, certificate: PeerCertificate | None, error: BaseException | None) -> None:
         if self._abandoned:
             return
         try:

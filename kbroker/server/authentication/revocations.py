@@ -13,15 +13,15 @@ password alone closes nothing, so that a rotation causes no outage.
 
 Certificates
 ------------
-A connection is closed as soon as a reloaded revocation list names the client's own certificate. An expired list or a
-removed CA closes nothing, because such a mistake would disconnect every client at once.
+A connection is closed as soon as a reloaded revocation list names the client's certificate, or a CA in its chain. An
+expired list or a removed CA closes nothing, because such a mistake would disconnect every client at once.
 
 Both rules also cover a login or a TLS handshake that began before the change and ends after it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING
 
@@ -30,6 +30,8 @@ from kbroker.observe import logs
 from kbroker.seams import Clock
 
 if TYPE_CHECKING:
+    from kbroker.security.certificates import PeerCertificate
+    from kbroker.security.revocation import RevocationLists
     from kbroker.security.sasl.users import PasswordId, PasswordSource
     from kbroker.server.authentication.login import Login
 
@@ -51,9 +53,9 @@ class Revocations:
         self._clock = clock
         self._logins = logins
         self._close_at: dict[Connection, float] = {}  # when the delay of each deleted user's connection ends
-        self._certificates: dict[Connection, bytes] = {}  # in DER
-        self._shared = lru_cache(CERTIFICATES_SHARED)(bytes)
-        self._crls: dict[str, Sequence[str]] = {}  # the PEM lists of each listener's last reload
+        self._certificates: dict[Connection, PeerCertificate] = {}
+        self._shared = lru_cache(CERTIFICATES_SHARED)(lambda certificate: certificate)
+        self._lists: dict[str, RevocationLists | None] = {}  # the lists of each listener's last reload
 
     def users_deleted(self, users: PasswordSource, deleted: Mapping[str, PasswordId]) -> None:
         """Schedule the close of the connections that these users have now. `deleted` has their last passwords."""
@@ -81,17 +83,17 @@ class Revocations:
         for user, found in by_user.items():
             _close(found, "the user was deleted", user=user)
 
-    def crls_changed(self, listener: str, crls: Sequence[str]) -> None:
-        """Close a listener's connections whose certificate is in one of these PEM revocation lists."""
-        self._crls[listener] = crls
-        connections: dict[bytes, list[Connection]] = {}
+    def crls_changed(self, listener: str, lists: RevocationLists | None) -> None:
+        """Close a listener's connections whose certificate, or a CA above it, is in these revocation lists."""
+        self._lists[listener] = lists
+        connections: dict[PeerCertificate, list[Connection]] = {}
         for connection, certificate in self._certificates.items():
             if connection.context.listener == listener:
                 connections.setdefault(certificate, []).append(connection)
         for certificate, found in connections.items():
             self._close_if_revoked(found, listener, certificate)
 
-    def admit(self, connection: Connection, certificate: bytes) -> bool:
+    def admit(self, connection: Connection, certificate: PeerCertificate) -> bool:
         """Record a client's verified certificate. Close the connection and return False if it was revoked meanwhile."""
         self._certificates[connection] = self._shared(certificate)
         return not self._close_if_revoked([connection], connection.context.listener, certificate)
@@ -101,12 +103,11 @@ class Revocations:
         self._certificates.pop(connection, None)
         self._close_at.pop(connection, None)
 
-    def _close_if_revoked(self, connections: list[Connection], listener: str, certificate: bytes) -> bool:
-        if not (crls := self._crls.get(listener)):
-            return False
-        from kbroker.security.revocation import revoked_subject
-
-        subject = revoked_subject(certificate, crls)
+    def _close_if_revoked(
+        self, connections: list[Connection], listener: str, certificate: PeerCertificate
+    ) -> bool:
+        lists = self._lists.get(listener)
+        subject = None if lists is None else lists.revoked_subject(certificate)
         if subject is not None:
             _close(connections, "the certificate was revoked", listener=listener, subject=subject[:200])
         return subject is not None

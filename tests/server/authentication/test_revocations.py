@@ -13,17 +13,20 @@ from kbroker.cluster.commands import AlterScramUsers, ScramChange
 from kbroker.cluster.state import ClusterState
 from kbroker.config import sasl_users
 from kbroker.errors import ErrorCode
-from kbroker.security import watched_tls
+from kbroker.security import revocation, watched_tls
+from kbroker.security.certificates import PeerCertificate
+from kbroker.security.revocation import RevocationLists
 from kbroker.security.sasl import users as sasl_users_module
 from kbroker.security.sasl.scram import SHA_256, SHA_512, Mechanism, ScramClient
+from kbroker.security.stores import Truststore
 from kbroker.server.authentication.revocations import Revocations
 from tests.support.broker_process import BrokerProcess
 from tests.support.clients import imported
 from tests.support.inside import Broker
 from tests.support.logins import SaslListener, authenticate, handshake, log_in, salted_password
 from tests.support.peers import free_ports
-from tests.support.reloads import API_VERSIONS, BOB, CLIENTS, ROOT, STRANGER, Files, crl
-from tests.support.trust import client_that_sends
+from tests.support.reloads import API_VERSIONS, BOB, CLIENTS, ISSUING, MIDDLE, ROOT, STRANGER, Files, crl
+from tests.support.trust import client_that_sends, issue
 from tests.support.waiting import LIMIT_S, eventually
 
 RELOAD_MS = 5000
@@ -546,20 +549,27 @@ def test_a_snapshot_reports_the_users_that_it_removes():
     assert ["gone"] == behind.install(ahead.snapshot()).users_deleted
 
 
+def presented(identity):
+    return PeerCertificate(identity.certificate.public_bytes(Encoding.DER), ())
+
+
+def lists(*crls):
+    return RevocationLists(Truststore("ca.pem", [], crls))
+
+
 def test_each_list_closes_all_connections_of_each_certificate_that_it_names_on_its_listener():
     revocations, connections = Revocations(None, {}), []
     for name, listener in ("ann", "A"), ("bob", "A"), ("bob", "A"), ("di", "A"), ("cy", "A"), ("bob", "B"):
         connections.append(Mock(context=Mock(listener=listener)))
-        assert revocations.admit(connections[-1], CLIENTS[name][0].certificate.public_bytes(Encoding.DER))
+        assert revocations.admit(connections[-1], presented(CLIENTS[name][0]))
 
-    revocations.crls_changed("A", [crl(ROOT)])
-    revocations.crls_changed("A", [crl(STRANGER, CLIENTS["di"][0]), crl(ROOT, CLIENTS["ann"][0], BOB)])
-    revocations.crls_changed("B", [])
+    revocations.crls_changed("A", lists(crl(ROOT)))
+    revocations.crls_changed("A", lists(crl(STRANGER, CLIENTS["di"][0]), crl(ROOT, CLIENTS["ann"][0], BOB)))
+    revocations.crls_changed("B", None)
 
     assert [True] * 4 + [False] * 2 == [each.close.called for each in connections]
     assert [False, True] == [
-        revocations.admit(Mock(context=Mock(listener=listener)), BOB.certificate.public_bytes(Encoding.DER))
-        for listener in "AB"
+        revocations.admit(Mock(context=Mock(listener=listener)), presented(BOB)) for listener in "AB"
     ]
 
 
@@ -626,3 +636,62 @@ def test_a_removed_ca_or_the_same_serial_number_of_another_ca_closes_nothing(sec
         secured.trust(STRANGER, crl(STRANGER, BOB))
 
         assert is_served(bob)
+
+
+CY = CLIENTS["cy"][0]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "before, sent, after",
+    [
+        ([ROOT], [ISSUING, MIDDLE], [ROOT, crl(ROOT, MIDDLE)]),
+        ([ROOT, crl(ROOT), crl(ISSUING)], [ISSUING, MIDDLE], [ROOT, crl(ROOT), crl(MIDDLE, ISSUING)]),
+        ([ROOT, MIDDLE, ISSUING], [], [ROOT, crl(ROOT, MIDDLE)]),
+        ([ROOT, ISSUING], [], [ROOT, MIDDLE, ISSUING, crl(ROOT, MIDDLE)]),
+    ],
+    ids=["first list", "later list", "revoked and removed", "added and revoked"],
+)
+def test_a_revoked_ca_ends_the_connections_and_unfinished_handshakes_below_it(secured, before, sent, after):
+    secured.trust(*before)
+    context = client_that_sends((CY, *sent))
+    with (
+        secured.connect("ann") as ann,
+        context.wrap_socket(secured.accepted()) as cy,
+        secured.accepted() as waiting,
+    ):
+        assert (True, True) == (is_served(ann), is_served(cy))
+        with context.wrap_socket(secured.accepted(), session=cy.session) as resumed:
+            assert (True, True) == (is_served(resumed), resumed.session_reused)
+
+            secured.trust(*after)
+
+            with context.wrap_socket(waiting) as late:
+                assert [True, False, False, False] == [is_served(each) for each in (ann, cy, resumed, late)]
+
+
+@pytest.mark.slow
+def test_a_revoked_ca_is_told_apart_from_its_successor_of_the_same_name(secured):
+    cas = [issue("team", ROOT, ca=True) for _ in range(2)]
+    old, new = (client_that_sends((issue("ed", ca), ca)).wrap_socket(secured.accepted()) for ca in cas)
+    with old, new:
+        assert (True, True) == (is_served(old), is_served(new))
+
+        secured.trust(ROOT, cas[1], crl(ROOT, cas[0]), crl(cas[1]))
+
+        assert (False, True) == (is_served(old), is_served(new))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("crls", [[], [crl(ROOT), crl(ISSUING)]], ids=["without lists", "with lists"])
+def test_a_session_can_be_resumed_after_more_peers_than_are_remembered(secured, monkeypatch, crls):
+    monkeypatch.setattr(revocation, "PEERS_REMEMBERED", 1)
+    secured.trust(ROOT, *crls)
+    context = client_that_sends(CLIENTS["cy"])
+    with context.wrap_socket(secured.accepted()) as cy, secured.connect("ann") as ann:
+        assert (True, True) == (is_served(cy), is_served(ann))
+        with secured.connect("bob") as bob:
+            assert is_served(bob)
+
+        with context.wrap_socket(secured.accepted(), session=cy.session) as resumed:
+            assert (True, True) == (is_served(resumed), resumed.session_reused)
