@@ -53,6 +53,21 @@ def test_a_secured_start_by_root_hides_new_files_although_the_old_ones_are_open(
     assert set(open_to_others(foreign)) <= {foreign / "meta.properties"}
 
 
+def test_securing_a_broker_hides_its_older_files(tmp_path):
+    with Broker(data_dir=tmp_path / "data") as broker:
+        broker.produce("orders", "secret")
+    (tmp_path / "data").chmod(0o755)
+    modes = []
+
+    for options in {}, {"authorizer_class_name": "StandardAuthorizer"}:
+        with closing(BrokerProcess(tmp_path, **options)) as broker:
+            broker.start()
+            modes.append(broker.data.stat().st_mode & 0o777)
+            assert 0 == broker.stop()
+
+    assert [0o755, 0o750] == modes
+
+
 def test_a_restore_without_logins_hides_its_files_from_other_users(tmp_path):
     url = (tmp_path / "bucket").as_uri()
     with Broker(kbroker_bucket_url=url) as source:

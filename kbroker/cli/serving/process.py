@@ -57,7 +57,7 @@ def run(settings: Settings, on_ready: Callable[[str], None]) -> None:
     `on_ready` is called with a description of the listeners and the data directory. Raises DiskFailed if the disk fails
     while the broker runs or shuts down.
     """
-    _hide_new_files(settings)
+    _hide_files(settings)
     raise_descriptor_limit()
     descriptors = descriptor_limit()
     open_files = open_files_of(descriptors)
@@ -215,14 +215,17 @@ def _described(endpoints: Iterable[Endpoint]) -> str:
 # -- Permissions and resources of the process
 
 
-def _hide_new_files(settings: Settings) -> None:
-    """Tighten the umask if the broker uses TLS, SASL or ACLs, so that other local users cannot read records or SCRAM keys.
+def _hide_files(settings: Settings) -> None:
+    """Hide new and existing records and SCRAM keys from other local users if the broker uses TLS, SASL or ACLs.
 
     Do the same for a restore, because the backed-up cluster may have been secured even if this one is not.
     """
     is_secured = settings.authorizer_class_name or any(at.has_tls or at.has_sasl for at in settings.listeners)
     if is_secured or settings.kbroker_restore_url:
+        from kbroker.cli.serving.permissions import hide_existing_data
+
         os.umask(os.umask(0o077) | 0o007)
+        hide_existing_data(settings.log_dir)
 
 
 def raise_descriptor_limit() -> None:
