@@ -1,7 +1,7 @@
 """The commands of docs/three-machines.md, docs/security.md and docs/authorization.md work as they are shown.
 
 The machines are directories, and their brokers listen on loopback. `scp` is replaced by `cp`. `Service` replaces systemd:
-it reads the real unit and drop-in, copies the credentials, and runs `ExecStart`. Installing kbroker is not tested here.
+it reads the real units and the drop-in, copies the credentials, and runs the commands. The installation is not tested.
 """
 
 from __future__ import annotations
@@ -10,9 +10,10 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -27,6 +28,7 @@ PAGE, SECURITY, AUTHORIZATION = (
     (ROOT / f"docs/{name}.md").read_text() for name in ("three-machines", "security", "authorization")
 )
 UNIT = "".join((ROOT / "packaging" / name).read_text() for name in ("kbroker.service", "kbroker-secure.conf"))
+FILES_UNIT = (ROOT / "packaging/kbroker-files.service").read_text()
 HOSTS = ("a.example.com", "b.example.com", "c.example.com")
 LIMIT_S = 90
 SCP = """scp() { cp "${@/#root@/machines/}"; }"""
@@ -61,6 +63,31 @@ def step(heading):
     return [typed(block) for block in blocks(PAGE, heading, "console")]
 
 
+def setting(unit, name):
+    return re.findall(rf"^{name}=(.*)$", unit.replace("\\\n", " "), re.MULTILINE)[-1]
+
+
+class FilesService:
+    """One machine's kbroker-files.service."""
+
+    def __init__(self, root):
+        unit = re.sub(r"/(run|etc)/", rf"{root}/\1/", FILES_UNIT).replace("sleep 2", "sleep 0.2")
+        name, files = shlex.split(setting(unit, "Environment"))[0].split("=")
+        self.copies = root / "run" / setting(unit, "RuntimeDirectory")
+        self.copies.mkdir(parents=True)
+        options = {"cwd": setting(unit, "WorkingDirectory"), "env": {"PATH": os.defpath, name: files}}
+        first_copy = setting(unit, "ExecStartPre").replace(f"${name}", files)
+        subprocess.run(shlex.split(first_copy.removeprefix("-")), check=first_copy[0] != "-", **options)
+        loop = shlex.split(setting(unit, "ExecStart").replace("$$", "$"))
+        self._process = subprocess.Popen(loop, start_new_session=True, **options)
+
+    def close(self):
+        if self._process.poll() is None:
+            os.killpg(self._process.pid, signal.SIGTERM)
+            self._process.wait(LIMIT_S)
+            shutil.rmtree(self.copies, ignore_errors=True)
+
+
 class Service:
     """One machine's broker, started as the unit and its drop-in say."""
 
@@ -74,26 +101,34 @@ class Service:
         for name, path in re.findall(r"^LoadCredential=(.+):/(.+)$", UNIT, re.MULTILINE):
             shutil.copy(self.root / path, credentials / name)
             (credentials / name).chmod(0o440)  # as systemd 254 and newer do
-        program, *words = shlex.split(
-            re.findall(r"^ExecStart=(.*)$", UNIT.replace("\\\n", " "), re.MULTILINE)[-1]
-        )
+        assert "kbroker-files.service" == setting(UNIT, "Wants") == setting(UNIT, "After")
+        self.files = self.running.enter_context(closing(FilesService(self.root)))
+        program, *words = shlex.split(setting(UNIT, "ExecStart"))
         assert "/opt/kbroker/bin/kbroker" == program
         words = [re.sub(r"^/var/lib/", f"{self.root}/", word) for word in words]
+        words = [word.replace("=/run/", f"={self.root}/run/") for word in words]
         words = [word.replace("${CREDENTIALS_DIRECTORY}", str(credentials)) for word in words]
-        process = subprocess.Popen([sys.executable, "-P", "-m", "kbroker", *words], stdout=subprocess.PIPE)
+        with (self.root / "log").open("a") as log:
+            command = [sys.executable, "-P", "-m", "kbroker", *words]
+            process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log)
         self.process = self.running.enter_context(process)
         self.running.callback(process.kill)
 
+    def log(self):
+        return (self.root / "log").read_text()
+
     def wait_until_serving(self):
-        assert b"serving" in line_within(self.process, LIMIT_S)
+        assert b"serving" in line_within(self.process, LIMIT_S), self.log()
 
     def stop(self):
         self.process.terminate()
         assert 0 == self.process.wait(LIMIT_S)
+        self.files.close()
 
 
 @pytest.mark.slow
-def test_a_reader_gets_a_secured_cluster_whose_users_can_work(tmp_path, request):
+@pytest.mark.parametrize("changes_files", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_reader_gets_a_secured_cluster_whose_users_can_work(tmp_path, request, changes_files):
     clients.require("curl", "apt-get install curl")
     running = ExitStack()
     request.addfinalizer(running.close)
@@ -129,6 +164,69 @@ def test_a_reader_gets_a_secured_cluster_whose_users_can_work(tmp_path, request)
     assert ["again"] == re.findall(r"^(hello|again)$", run(clients_work, tmp_path), re.MULTILINE)
     services[0].start()
     run(restart.removeprefix("systemctl start kbroker").replace("9404", str(admin_port)), tmp_path)
+
+    if not changes_files:
+        return
+    users = services[0].root / "etc/kbroker/users.txt"
+    users.write_text("")
+    replace_a_stolen_key(services, tmp_path)
+    eventually(lambda: "users=0" in services[0].log())
+    shutil.copy(tmp_path / "kafka/users.txt", users)
+    eventually(lambda: run(status, tmp_path).count("serving"), equals=3, despite=AssertionError)
+    assert ["again"] == re.findall(r"^(hello|again)$", run(clients_work, tmp_path), re.MULTILINE)
+
+
+def replace_a_stolen_key(services, folder):
+    """Follow the steps of docs/certificates.md for broker 1."""
+    (first_step,) = re.findall(
+        r"^1. Run `kbroker certs revoke .*", (ROOT / "docs/certificates.md").read_text(), re.MULTILINE
+    )
+    revoke, issue = re.findall("`(kbroker .*?)`", first_step)
+    run(f"cd kafka; {revoke} --yes; {issue.replace('HOST', 'localhost')}", folder)
+    shutil.copy(folder / "kafka/certs/broker-1.pem", services[1].root / "etc/kbroker/broker.pem")
+    eventually(lambda: "changed TLS files taken" in services[1].log())
+    for service in services:
+        shutil.copy(folder / "kafka/certs/ca.pem", service.root / "etc/kbroker")
+    for service in services:
+        eventually(lambda service=service: "certificate revoked: cn=broker-1" in service.log())
+
+
+def test_a_file_is_copied_however_it_is_replaced_and_only_if_it_has_changed(tmp_path):
+    (originals := tmp_path / "etc/kbroker").mkdir(parents=True)
+    for name in "ca.pem", "users.txt", "server.properties", "first", "second":
+        (originals / name).write_text(name)
+    (originals / "broker.pem").symlink_to("first")
+
+    def copied():
+        return {path.name: path.read_text() for path in files.copies.iterdir()}
+
+    with closing(FilesService(tmp_path)) as files:
+        expected = {"broker.pem": "first", "ca.pem": "ca.pem", "users.txt": "users.txt"}
+        assert expected == copied()
+        unchanged = (files.copies / "broker.pem").stat().st_ctime_ns
+
+        (originals / "ca.pem").unlink()
+        (originals / "second").chmod(0o600)
+        os.utime(originals / "second", (0, 0))
+        (originals / "second").rename(originals / "users.txt")
+        expected["users.txt"] = "second"
+        eventually(copied, equals=expected, despite=FileNotFoundError)
+        assert unchanged == (files.copies / "broker.pem").stat().st_ctime_ns
+
+        shutil.copytree(originals.rename(tmp_path / "former"), originals, symlinks=True)
+        (originals / "first").write_text("renewed")
+        (originals / "ca.pem").write_text("revoked")
+        expected |= {"broker.pem": "renewed", "ca.pem": "revoked"}
+        eventually(copied, equals=expected, despite=FileNotFoundError)
+        assert {0o640} == {path.stat().st_mode & 0o777 for path in files.copies.iterdir()}
+
+
+def test_the_copies_are_for_the_brokers_group_and_the_manual_installs_their_unit():
+    assert (setting(UNIT, "User"), "0750") == tuple(
+        setting(FILES_UNIT, name) for name in ("Group", "RuntimeDirectoryMode")
+    )
+    for page in PAGE, (ROOT / "docs/upgrading.md").read_text():
+        assert f"packaging/{setting(UNIT, 'Wants')} /etc/systemd/system/" in page
 
 
 def test_the_service_runs_as_the_user_that_the_manual_creates():
