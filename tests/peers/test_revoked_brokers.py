@@ -118,14 +118,21 @@ def test_a_mistake_in_the_truststore_closes_nothing(stage, start, caplog, truste
 
 
 def test_a_handshake_that_began_before_the_revocation_is_refused(stage, start, monkeypatch):
-    first, revoked = stage.linked(start(0), start(1))
+    revoked, acceptor = start(3), start(4)
+    stage.registered[4] = acceptor.links.hello().endpoints
+    outcomes = []
+    monkeypatch.setattr(links, "SEARCH_AFTER_SECONDS", 10_000)
 
     def wrap_and_revoke(tls, sock, listener, wrap=LinkTls.wrap_accepted):
         wrapped = wrap(tls, sock, listener)
-        first.files.trust(ROOT, crl(ROOT, *CHAINS[1]))
+        acceptor.files.trust(ROOT, crl(MIDDLE, CHAINS[3][0]))
         tls.look()
         return wrapped
 
     monkeypatch.setattr(LinkTls, "wrap_accepted", wrap_and_revoke)
+    revoked.links.open_connection(4, lambda *outcome: outcomes.append(outcome), print, print)
+    stage.until(lambda: outcomes)
 
-    assert connection(stage, revoked, 0) is None
+    [(opened, why)] = outcomes
+    # A handshake that began with the new list would fail in TLS, with another message.
+    assert (None, True) == (opened, "install a new certificate" in why)

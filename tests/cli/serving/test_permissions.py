@@ -175,6 +175,20 @@ def test_links_are_not_followed_except_to_the_directory_itself(data, caplog):
     hide_existing_data("link")
 
     assert (0o755, 0o750) == (mode_of(Path("elsewhere")), mode_of(data / "orders-0"))
+    assert WARNING not in caplog.text
+
+
+@needs_root
+def test_files_of_a_former_user_that_are_hidden_already_cause_no_warning(data, caplog):
+    give(data, BROKER + 100, BROKER, 0o2770)
+    for path in everything_in(data):
+        path.chmod(mode_of(path) & ~0o007)
+    data.chmod(0o2775)
+
+    with acting_as(BROKER):
+        hide_existing_data(str(data))
+
+    assert WARNING not in caplog.text
 
 
 @pytest.mark.parametrize("fails", [True, False], ids=["refused", "ignored"])
