@@ -46,7 +46,7 @@ _REPLICA = re.compile(rf"(?P<id>[0-9a-f]{{32}})-(?P<index>\d+)\.{_EXTENT}{re.esc
 
 
 class Expected(NamedTuple):
-    """What the trash is to keep of a deleted topic on this broker."""
+    """The partitions of a deleted topic that the trash is to keep on this broker."""
 
     topic_id: UUID
     limits: dict[int, int]  # the partitions to keep, each with the offset up to which it is kept
