@@ -416,7 +416,9 @@ def look_up_release(programs: Programs, setup: Setup, found: Found) -> None:
             "the release does not use reserved addresses with mutual TLS. Manage it with Helm instead. See "
             f"{CHANGES}"
         )
-    found.admits_vpc = values["networkPolicy"]["allowExternal"] or not values["networkPolicy"]["enabled"]
+    # The values files for GKE set allowExternal, so a release without it is older than they are, and has stayed open.
+    policy = values["networkPolicy"]
+    found.admits_vpc = policy.get("allowExternal") is not False or not policy["enabled"]
     found.settings |= {
         "version": last["app_version"],
         "image": f"{image['repository']}:{image['tag'] or last['app_version']}",

@@ -10,6 +10,8 @@ resizing:
   waitSeconds: 120  # how long Helm waits for replicas to move to new brokers; rebalancing then continues in the background
 # Upgrade even if that would lose the voter majority, make a partition unavailable, or prevent a broker from starting.
 forceUpgrade: false
+# Confirms one upgrade that drops a protection or deletes records. The error message of the refused upgrade shows the value to set.
+confirmUpgrade: ""
 # Stops all brokers, and mounts each volume in a pod without a broker: deploy/FULLNAME-maintenance-N.
 maintenance:
   enabled: false
@@ -36,6 +38,7 @@ overrideConfiguration: {}
 
 # Continuous backup (see docs/backup.md). With gs://, s3:// or az://, the brokers need the `full` image, so -full is appended to
 # the image tag. If you set image.digest, it must refer to the `full` image. For a cloud identity, see serviceAccount.annotations.
+# On AKS, also add `azure.workload.identity/use: "true"` to podLabels.
 # The bucket is also used for tiered storage (a preview): a topic with remote.storage.enable=true keeps its old records only in the bucket.
 # Turn on soft delete or versioning first, and make sure that no lifecycle rule deletes live objects.
 bucket:
@@ -142,11 +145,13 @@ tls:
       name: ""
       kind: Issuer
       group: cert-manager.io
+    trustAllClients: false  # true: accept that every certificate from a ClusterIssuer has full access
   extraNames: []  # more DNS names and IPv4 addresses for the brokers' certificates
   clientCASecret: ""  # a secret whose ca.crt signs the clients' certificates; default: the brokers' authority
   clientSecret: ""  # tls.key and tls.crt for provisioning and `helm test`; default: the chart's client certificate
 
-# Topics, ACLs and quotas that each install and upgrade creates or updates. Nothing is deleted.
+# Topics, ACLs and quotas that each install and upgrade creates or updates. Topics, configs and quotas that you remove here
+# stay in the cluster, but the ALLOW ACLs that provisioning has created are removed.
 provisioning:
   enabled: true
   useHelmHooks: true  # false: an ordinary job, for a release whose other pods wait for their topics
@@ -235,8 +240,11 @@ rbac:
 
 networkPolicy:
   enabled: true
-  # false: port 9092 and the schema registry accept connections only from clientsFrom, and from pods in the namespace with the label FULLNAME-client: "true".
-  allowExternal: true
+  # Who may connect to port 9092, the schema registry and the console. true: every source. false: only clientsFrom, and the pods in the
+  # namespace with the label FULLNAME-client: "true". Default: a new release admits its namespace and clientsFrom, or every source
+  # if listeners.client authenticates and clientsFrom is empty. An upgrade keeps the release's access.
+  allowExternal: null
+  allowExternalConsole: null  # true: the console admits every source, such as an ingress; false: the same sources as port 9092
   clientsFrom: []  # peers as in a NetworkPolicy
   metricsFrom: []  # peers that may connect to the admin port; default: all
 
@@ -262,7 +270,7 @@ console:
   enabled: false
   url: ""  # https://HOST of your ingress; default: http://localhost:9088, for `kubectl port-forward`
   readOnly: false
-  tokenSecret: ""  # a secret with the key `token`; default: a random token, in the pod's log
+  tokenSecret: ""  # a secret with the key `token`; default: a random token in the secret FULLNAME-console
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 512Mi}

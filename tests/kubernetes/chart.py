@@ -21,6 +21,8 @@ RELEASED = Path(__file__).parent / "released" / "kbroker-0.1.0.tgz"
 RENDERED_SECRETS = RELEASED.with_name("kbroker-0.2.0.tgz")
 # `helm package` of a chart whose voters were the first pods, and whose single broker admitted no other.
 FIXED_VOTERS = RELEASED.with_name("kbroker-0.5.0.tgz")
+# `helm package` of the last chart that admitted every source by default, and noted none of the ACLs that it granted.
+CHART_0_25 = RELEASED.with_name("kbroker-0.25.0.tgz")
 
 SASL = "listeners.client.protocol=SASL_SSL"
 # The local cluster shares the host's disk, which may be nearly full.

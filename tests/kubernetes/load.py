@@ -3,7 +3,7 @@
 They run until they are killed. They keep their default settings, but for the certificates in the working directory, the
 offset that a new group starts at, and the producer's settings in the arguments. Each event is a line on stdout:
 `acknowledged RECORD`, `consumed RECORD` or `error TEXT`, where a record is `PARTITION:OFFSET:VALUE`. Input on stdin ends
-the producer, with the line `flushed -`.
+the producer, with the line `flushed -`. With `sasl.*` arguments, both log in with a password instead of a certificate.
 """
 
 import os
@@ -16,12 +16,13 @@ from confluent_kafka import Consumer, Producer
 
 NAME = f"librdkafka-{os.getpid()}"
 PAUSE_MS = 50  # between two records, each of which is a request
+GIVEN = dict(each.split("=") for each in sys.argv[2:])
+LOGIN = {name: value for name, value in GIVEN.items() if name.startswith("sasl.")}
 SETTINGS = {
     "bootstrap.servers": sys.argv[1],
-    "security.protocol": "SSL",
+    "security.protocol": "SASL_SSL" if LOGIN else "SSL",
     "ssl.ca.location": "ca.crt",
-    "ssl.certificate.location": "tls.crt",
-    "ssl.key.location": "tls.key",
+    **(LOGIN or {"ssl.certificate.location": "tls.crt", "ssl.key.location": "tls.key"}),
     "log_level": 2,  # above it, each failed connect is a line
 }
 
@@ -38,7 +39,7 @@ def report(event, error, message):
 
 
 def produce():
-    producer = Producer(SETTINGS | dict(each.split("=") for each in sys.argv[2:]))
+    producer = Producer(SETTINGS | GIVEN)
     number = 0
     stdin = select.poll()
     stdin.register(sys.stdin, select.POLLIN)

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import pytest
+
 from tests.kubernetes.chart import CHART, flags
 from tests.kubernetes.cluster import Cluster, CommandFailed, eventually, run
 
@@ -58,6 +60,12 @@ class Release:
 
     def upgrade(self, *values, chart: Path = CHART, wait: bool = True) -> None:
         self.helm("upgrade", "kbroker", chart, "--reuse-values", *flags(values), *["--wait"] * wait)
+
+    def upgrade_confirmed(self, *values) -> None:
+        """Run an upgrade that the preflight job refuses, and repeat it with the confirmation from the message."""
+        with pytest.raises(CommandFailed, match="needs a confirmation") as refusal:
+            self.upgrade(*values)
+        self.upgrade(*values, re.search(r"confirmUpgrade=[\w-]+", str(refusal.value))[0])
 
     def type(self, script: str) -> str:
         """Run commands of the manual in `folder`."""

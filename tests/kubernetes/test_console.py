@@ -1,6 +1,7 @@
 """The console's objects as `helm template` renders them, and its pages on a running cluster."""
 
 import base64
+import re
 import subprocess
 from contextlib import contextmanager
 
@@ -31,7 +32,8 @@ def test_one_value_adds_a_console_that_the_brokers_admit_and_that_changes_nothin
     labels = objects["Deployment/kbroker-console"]["spec"]["template"]["metadata"]["labels"].items()
     admitted = objects["NetworkPolicy/kbroker"]["spec"]["ingress"][0]["from"]
 
-    assert {"Deployment/kbroker-console", "Service/kbroker-console"} == objects.keys() ^ without.keys()
+    kinds = ("Deployment", "NetworkPolicy", "Service")
+    assert {f"{kind}/kbroker-console" for kind in kinds} == objects.keys() ^ without.keys()
     assert "kbroker.shop.svc.cluster.local:9092" == options_in(objects)["bootstrap"]
     assert any(peer["podSelector"]["matchLabels"].items() <= labels for peer in admitted)
     assert ["Service/kbroker-console"] == [
@@ -89,10 +91,12 @@ def page_of(release, link, path, *login):
 
 @pytest.mark.long
 @pytest.mark.timeout(3 * LIMIT_S)
-def test_the_link_in_the_pods_log_shows_three_brokers_and_their_records(release):
+def test_the_token_from_the_notes_shows_three_brokers_and_their_records(release):
     release.install(ENABLED)
     release.kbroker("produce", "orders", stdin="order 1\n")
-    link = release.kubectl("logs", "deploy/kbroker-console").split()[-1]
+    token = release.type(re.search(r"`(kubectl .*\.token.*)`", release.helm("get", "notes", "kbroker"))[1])
+    link = f"http://localhost:9088/?token={token}"
+    assert token not in release.kubectl("logs", "deploy/kbroker-console")
 
     with port_forward(release):
         eventually(lambda: "order 1" in page_of(release, link, "/topics/orders"), "the record")

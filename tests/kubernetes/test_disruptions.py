@@ -162,7 +162,8 @@ def test_the_protocol_between_brokers_changes_in_both_directions_without_a_stop(
     with nothing_lost_and_no_error(release, *PODS):
         for protocol, port in (("PLAINTEXT", 9095), ("SSL", 9093)):
             for step in ("acceptBoth=true", f"protocol={protocol}", "acceptBoth=false"):
-                release.upgrade(f"listeners.interbroker.{step}")
+                upgrade = release.upgrade_confirmed if step == "protocol=PLAINTEXT" else release.upgrade
+                upgrade(f"listeners.interbroker.{step}")
             listening = release.inside("netstat", "-ltn")
             assert [port] == [each for each in (9093, 9095) if f":{each} " in listening]
 

@@ -88,8 +88,8 @@ def sources_by_port(*values):
 def test_the_client_ports_admit_only_pods_and_the_other_ports_keep_their_defaults(mode):
     defaults, sources = sources_by_port(), sources_by_port(GKE / f"{mode}.yaml")
 
-    for port in (9092, 8081):
-        assert defaults.pop(port) is None
+    for port in (9092, 8081, 9088):
+        assert [{"podSelector": {}}] == defaults.pop(port)
         assert [{"namespaceSelector": {}}] == [
             peer for peer in sources.pop(port) if "podSelector" not in peer
         ]

@@ -145,7 +145,9 @@ def test_the_hook_may_not_list_claims_where_no_older_volume_matters(name, values
     hooks = {key: each for key, each in render(*values, release=name).items() if key.endswith("-hooks")}
     rules = of_kind(hooks, "Role")["rules"]
 
-    assert {"pods", "configmaps", "secrets"} == {resource for rule in rules for resource in rule["resources"]}
+    assert {"pods", "configmaps", "secrets", "statefulsets"} == {
+        resource for rule in rules for resource in rule["resources"]
+    }
 
 
 @pytest.mark.long

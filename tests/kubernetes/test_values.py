@@ -129,7 +129,8 @@ def test_options_reach_the_broker_as_they_were_typed(start, newline):
 
     (properties,) = mounted_options(objects).values()
     read = parse_properties(properties.encode(), "server.properties")
-    assert {"large": "604800000", "ratio": "0.5", "no": "false", "text": text} == read
+    defaults = {"log.retention.hours": "168", "log.cleanup.policy": "delete"}
+    assert {"large": "604800000", "ratio": "0.5", "no": "false", "text": text} | defaults == read
 
 
 @pytest.mark.parametrize(
@@ -344,7 +345,7 @@ def test_an_ordinary_provisioning_job_gets_a_new_name_only_for_new_work():
         return found["metadata"]["name"]
 
     assert job() == job("drainSeconds=1")
-    assert 3 == len({job(), job(f"{TOPIC}.partitions=2"), job("image.tag=new")})
+    assert 4 == len({job(), job(f"{TOPIC}.partitions=2"), job("image.tag=new"), job("confirmUpgrade=once-1")})
 
 
 def test_annotations_reach_each_load_balancer_the_inner_services_and_the_pods_of_all_jobs():

@@ -412,7 +412,7 @@ def test_deletion_is_suggested_only_for_a_failed_cluster(status, suggests_deleti
     assert suggests_deletion == refusal(google).endswith(deletion)
 
 
-@pytest.mark.parametrize("policy", [{}, {"allowExternal": True}, {"enabled": False}])
+@pytest.mark.parametrize("policy", [{}, {"allowExternal": True}, {"allowExternal": None}, {"enabled": False}])
 def test_an_installed_release_that_is_open_to_the_vpc_causes_a_warning(policy, capsys):
     google = deploy(Google())
     google.revisions[0]["values"]["networkPolicy"] |= policy

@@ -1,4 +1,4 @@
-"""Creates the release's authority, client certificate and passwords, unless they exist. Helm never sees them."""
+"""Creates the release's authority, client certificate, passwords and token, unless they exist. Helm never sees them."""
 
 import base64
 import secrets
@@ -37,6 +37,8 @@ def ensure(wanted: dict[str, Any]) -> None:
         before = _read(name)
         passwords = {user: before.get(user) or _new_password() for user in wanted["userNames"]}
         _write(name, passwords, "Opaque", wanted["metadata"])
+    if name := wanted["console"]:
+        _write(name, {"token": _read(name).get("token") or _new_password()}, "Opaque", wanted["metadata"])
 
 
 def _read(name: str) -> Data:

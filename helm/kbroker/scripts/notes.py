@@ -1,6 +1,6 @@
-"""The work that preflight.py leaves for balance.py, as annotations of the release's ConfigMap.
+"""The state that the chart's jobs leave for each other, as annotations of the release's ConfigMap.
 
-Helm runs balance.py only after a change that has succeeded, so a note outlasts one that fails.
+Helm runs the later jobs only after a change that has succeeded, so a note outlasts one that fails.
 """
 
 from typing import Any
@@ -12,6 +12,9 @@ RECOUNTED = "kbroker/recounted"  # the number of voters is to be set
 OBSTACLE = "kbroker/obstacle"  # why balance.py has left one of those two, for `helm test`
 RESTORED = "kbroker/restored-"  # with URL or AT: the backup that the cluster has begun with
 MAINTENANCE_ENDS = "kbroker/maintenance-ends"  # the word that confirms a further maintenance
+CONFIRMED = "kbroker/confirmed"  # the last value of confirmUpgrade that was accepted
+DELETIONS = "kbroker/deletions"  # the topic configs that client.py may apply although they delete records
+GRANTED = "kbroker/granted"  # the ACLs that provisioning has created: see acls.py
 
 
 def read(wanted: dict[str, Any]) -> dict[str, str]:

@@ -2,6 +2,8 @@
 
 Kubernetes replaces outdated pods from the highest number down, and waits for each pod on its way to be ready.
 It does not look at the pods below the one that it stops.
+Since 1.37, it first replaces all outdated pods that are not ready, and stops a ready pod only when no other is down.
+That costs no more than predicted here, as long as no further pod becomes unready.
 """
 
 from itertools import combinations

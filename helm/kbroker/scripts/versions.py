@@ -34,17 +34,19 @@ def of_brokers(pods: dict[str, Any], ready: list[Any]) -> dict[str, str]:
         return {name: version for name, version in zip(pods, found, strict=True) if version}
 
 
+def metrics(pod: Any) -> bytes:
+    """Return a broker's metrics, or nothing if it does not respond."""
+    if address := pod["status"].get("podIP"):
+        connection = http.client.HTTPConnection(address, ADMIN_PORT, timeout=TIMEOUT_S)
+        with closing(connection), suppress(OSError, http.client.HTTPException):
+            connection.request("GET", "/metrics")
+            return connection.getresponse().read()
+    return b""
+
+
 def _reported(pod: Any) -> str:
-    if not (address := pod["status"].get("podIP")):
-        return ""
-    connection = http.client.HTTPConnection(address, ADMIN_PORT, timeout=TIMEOUT_S)
-    with closing(connection), suppress(OSError, http.client.HTTPException):
-        connection.request("GET", "/metrics")
-        if found := re.search(
-            rb'kbroker_build_info{[^}]*version="(\d+\.\d+[.\d]*)', connection.getresponse().read()
-        ):
-            return found[1].decode()
-    return ""
+    found = re.search(rb'kbroker_build_info{[^}]*version="(\d+\.\d+[.\d]*)', metrics(pod))
+    return found[1].decode() if found else ""
 
 
 def _tag(pod: Any) -> str:

@@ -126,11 +126,32 @@ super.users: {{ uniq $users | join ";" | quote }}
 {{- end }}
 {{- end }}
 
-{{/* The brokers' server.properties. It is in a ConfigMap that is named by its hash, so a pod keeps the one of its template. */}}
+{{/*
+The brokers' server.properties. It is in a ConfigMap that is named by its hash, so a pod keeps the one of its template.
+
+A broker refuses to start without a retention option of its last start, unless another option has a new value. So that a rollback
+or a confirmed upgrade starts, the file states the defaults, and leaves out a retention that another one overrides.
+Without the preflight job, the broker's refusal is the only check, so it stays in effect. scripts/options.py reads the comments.
+*/}}
 {{- define "kbroker.properties" -}}
+{{- $options := .Values.overrideConfiguration | default dict }}
+{{- $variables := toJson (list .Values.extraEnvVars (.Values.podPatches).broker) }}
+{{- $ages := list }}
+{{- range list "log.retention.ms" "log.retention.minutes" "log.retention.hours" }}
+  {{- if hasKey $options . }}{{ $ages = append $ages . }}{{ end }}
+{{- end -}}
 # overrideConfiguration
-{{- range $name, $value := .Values.overrideConfiguration }}
-{{ $name }}={{ include "kbroker.text" $value | trim | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
+{{- range $name, $value := $options }}
+{{ if and $.Values.rbac.create (has $name (rest $ages)) }}# overridden: {{ end }}{{ $name }}={{ include "kbroker.text" $value | trim | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
+{{- end }}
+{{- if .Values.rbac.create }}
+# The chart's defaults
+{{- if not (or $ages (regexMatch "LOG_RETENTION_(MS|MINUTES|HOURS)" $variables)) }}
+log.retention.hours=168
+{{- end }}
+{{- if not (or (hasKey $options "log.cleanup.policy") (contains "LOG_CLEANUP_POLICY" $variables)) }}
+log.cleanup.policy=delete
+{{- end }}
 {{- end }}
 {{ end }}
 

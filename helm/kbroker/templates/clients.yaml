@@ -1,18 +1,33 @@
 {{- /* The job that provisions topics, ACLs and quotas, and the files that it shares with the pod of `helm test`. */}}
 {{- define "kbroker.provisioningFiles" -}}
-{{ include "kbroker.clientFiles" . }}
-{{- with .Values.provisioning }}
-{{- if or .topics .acls .quotas }}{{ include "kbroker.scripts" (list $ "client.py" "single_commands.py") }}{{ end }}
+{{- $plan := include "kbroker.plan" . | fromYaml }}
+{{- $lists := dict }}
+{{- range list "topics" "acls" "quotas" }}
+  {{- $_ := set $lists . (and $.Values.provisioning.enabled (get $.Values.provisioning .) | default list) }}
 {{- end }}
-wanted.json: {{ dict "brokers" (include "kbroker.plan" . | fromYaml).brokers "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
-  | merge (pick .Values.provisioning "topics" "acls" "quotas") | toJson | quote }}
+{{- include "kbroker.clientFiles" . }}
+{{- include "kbroker.scripts" (list . "notes.py") }}
+{{- if or $lists.topics $lists.acls $lists.quotas }}
+{{- include "kbroker.scripts" (list . "client.py" "applying.py" "acls.py" "single_commands.py") }}
+{{- end }}
+{{- /* With confirmUpgrade in this file, a confirmation runs an ordinary job again. */}}
+wanted.json: {{ dict
+  "name" (include "kbroker.fullname" .)
+  "brokers" $plan.brokers
+  "bootstrap" (print (include "kbroker.serviceHost" .) ":9092")
+  "revokes" $plan.revokes
+  "allowsEveryone" $plan.auth.allowEveryoneIfNoAclFound
+  "confirmUpgrade" .Values.confirmUpgrade
+  | merge $lists | toJson | quote }}
 {{- end }}
 
 {{- define "kbroker.provisioningPod" -}}
 metadata:
   {{- include "kbroker.jobMetadata" (list . "client") | nindent 2 }}
 spec:
-  {{- include "kbroker.clientPod" (dict "root" . "name" "provision" "command" "client" "files" (print (include "kbroker.fullname" .) "-client")) | nindent 2 }}
+  {{- $name := include "kbroker.fullname" . }}
+  {{- $account := and .Values.rbac.create (print $name "-provisioning") }}
+  {{- include "kbroker.clientPod" (dict "root" . "name" "provision" "command" "client" "files" (print $name "-client") "account" $account) | nindent 2 }}
 {{- end }}
 
 {{- $plan := include "kbroker.plan" . | fromYaml }}
@@ -25,7 +40,30 @@ metadata:
 data:
   {{- $files | nindent 2 }}
   {{- include "kbroker.testFiles" . | nindent 2 }}
-{{- if and $provisioning.enabled (not $plan.maintenance) (or $provisioning.topics $provisioning.acls $provisioning.quotas) }}
+{{- if $plan.provisions }}
+{{- if .Values.rbac.create }}
+{{- $name := include "kbroker.fullname" . }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "kbroker.metadata" (list . "-provisioning") | nindent 2 }}
+automountServiceAccountToken: false
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "kbroker.metadata" (list . "-provisioning") | nindent 2 }}
+rules:
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, patch], resourceNames: [{{ quote $name }}]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "kbroker.metadata" (list . "-provisioning") | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-provisioning}
+subjects: [{kind: ServiceAccount, name: {{ $name }}-provisioning, namespace: {{ quote .Release.Namespace }}}]
+{{- end }}
 {{- $pod := include "kbroker.patched" (list . "provisioning" (include "kbroker.provisioningPod" .)) }}
 ---
 apiVersion: batch/v1

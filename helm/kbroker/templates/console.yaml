@@ -1,4 +1,4 @@
-{{- /* The web console. It has no account: each person logs in to the brokers, or shows the token in its log. */}}
+{{- /* The web console. It has no account: each person logs in to the brokers, or shows the token from a secret. */}}
 {{- define "kbroker.consolePod" -}}
 {{- $name := include "kbroker.fullname" . }}
 {{- $plan := include "kbroker.plan" . | fromYaml }}
@@ -33,12 +33,10 @@ spec:
         {{- if $registry.logins }}
         - --command-config=/mnt/registry/console.properties
         {{- end }}
-      {{- with $console.tokenSecret }}
       env:
         - name: KBROKER_CONSOLE_TOKEN
           valueFrom:
-            secretKeyRef: {name: {{ quote . }}, key: token}
-      {{- end }}
+            secretKeyRef: {name: {{ $console.tokenSecret | default $plan.secrets.console | quote }}, key: token}
       ports:
         - {name: http, containerPort: 9088}
       readinessProbe:

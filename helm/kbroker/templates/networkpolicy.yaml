@@ -1,11 +1,16 @@
 {{- define "kbroker.fromClients" }}
-{{- if not .Values.networkPolicy.allowExternal }}
+{{- $admits := (include "kbroker.plan" . | fromYaml).network.admits }}
+{{- if ne $admits "all" }}
 from:
+  {{- if eq $admits "namespace" }}
+  - podSelector: {}
+  {{- else }}
   - podSelector:
       matchLabels: { {{- include "kbroker.fullname" . }}-client: "true"}
   {{- range list "broker" "client" }}
   - podSelector:
       matchLabels: {{- include "kbroker.selector" (list $ .) | nindent 8 }}
+  {{- end }}
   {{- end }}
   {{- with .Values.networkPolicy.clientsFrom }}{{ toYaml . | nindent 2 }}{{ end }}
 {{- end }}
@@ -43,18 +48,24 @@ spec:
       {{- with $policy.metricsFrom }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
-{{- if $plan.registry.enabled }}
+{{- $ports := dict }}
+{{- if $plan.registry.enabled }}{{ $_ := set $ports "registry" 8081 }}{{ end }}
+{{- /* An open console has no policy, because one would open a namespace that denies all ingress. */}}
+{{- if and (.Values.console).enabled (ne $plan.network.admits "all") (not $plan.network.openConsole) }}
+  {{- $_ := set $ports "console" 9088 }}
+{{- end }}
+{{- range $part, $port := $ports }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  {{- include "kbroker.metadata" (list . "-registry") | nindent 2 }}
+  {{- include "kbroker.metadata" (list $ (print "-" $part)) | nindent 2 }}
 spec:
   podSelector:
-    matchLabels: {{- include "kbroker.selector" (list . "registry") | nindent 6 }}
+    matchLabels: {{- include "kbroker.selector" (list $ $part) | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 8081}]
-      {{- include "kbroker.fromClients" . | indent 6 }}
+    - ports: [{port: {{ $port }}}]
+      {{- include "kbroker.fromClients" $ | indent 6 }}
 {{- end }}
 {{- end }}

@@ -47,3 +47,13 @@ data:
   {{ quote . }}: {{ get $before . | default (randAlphaNum 32 | b64enc) }}
   {{- end }}
 {{- end }}
+
+{{- if and $plan.secrets.console (not .Values.rbac.create) }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "kbroker.metadata" (list . "-console" dict $kept) | nindent 2 }}
+data:
+  token: {{ ((lookup "v1" "Secret" .Release.Namespace $plan.secrets.console).data).token | default (randAlphaNum 32 | b64enc) }}
+{{- end }}

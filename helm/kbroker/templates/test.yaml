@@ -18,7 +18,7 @@
   {{- $host := printf "%s-console.%s.svc.%s" (include "kbroker.fullname" .) .Release.Namespace .Values.clusterDomain }}
   {{- $parts = concat $parts (list "--console=http://localhost:9088" (printf "--connect-to=localhost:9088=%s:9088" $host)) }}
 {{- end }}
-{{- include "kbroker.scripts" (list . "verify.py" "findings.py" "notes.py" "spread.py") }}
+{{- include "kbroker.scripts" (list . "verify.py" "findings.py" "spread.py") }}
 {{- if $external }}{{ include "kbroker.scripts" (list . "external.py" "outside.py") }}{{ end }}
 verify.json: {{ dict
   "name" (include "kbroker.fullname" .)

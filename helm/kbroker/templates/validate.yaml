@@ -76,6 +76,16 @@
 {{- if and $tls.certManager.enabled (not $tls.certManager.issuerRef.name) }}
   {{- fail "tls.certManager.issuerRef.name is missing. Specify the issuer of the brokers' certificate" }}
 {{- end }}
+{{- if and (eq $plan.issuesClient "certManager") (contains "Cluster" (toString $tls.certManager.issuerRef.kind)) (not $tls.certManager.trustAllClients) }}
+  {{- $options := .Values.overrideConfiguration | default dict }}
+  {{- $hasAuthorizer := or $plan.auth.authorization (get $options "authorizer.class.name") (toJson .Values.extraEnvVars | contains "KAFKA_AUTHORIZER_CLASS_NAME") }}
+  {{- $allowsEveryone := or (and $plan.auth.authorization $plan.auth.allowEveryoneIfNoAclFound) (eq "true" (get $options "allow.everyone.if.no.acl.found" | toString | lower)) }}
+  {{- range $listener, $_ := $plan.listeners }}
+    {{- if and .authenticates (not .sasl) (or (not $hasAuthorizer) $allowsEveryone) }}
+      {{- fail (printf "every certificate from the %s %s would have full access to listeners.%s. To accept that, and to keep the access of a running release, set tls.certManager.trustAllClients=true. To restrict access, set tls.clientCASecret, or set auth.authorization=true without allowEveryoneIfNoAclFound" $tls.certManager.issuerRef.kind $tls.certManager.issuerRef.name $listener) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- range $plan.pods }}
   {{- $listener := $plan.listeners.external }}
   {{- if and $listener.tls (not .host) (empty $listener.certificate | ternary $tls.certManager.enabled ($listener.certificate).issuerRef) }}
