@@ -45,6 +45,7 @@ def cluster_options(node_id: int, voter_ports: Sequence[int]) -> dict[str, str]:
     return {
         "node.id": str(node_id),
         "kbroker.cluster.voters": voters,
+        "kbroker.cluster.allow.plaintext": "true",  # a local cluster can try out ACLs without certificates
         "default.replication.factor": str(min(REPLICAS, len(voter_ports))),
         "kbroker.stop.notice.ms": "0",  # tests and Ctrl-C should not wait for consumers
     }

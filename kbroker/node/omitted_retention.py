@@ -18,15 +18,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from kbroker.cluster import local
-from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.cluster.state import ClusterState
 from kbroker.config import ResourceType, Settings, TopicConfig
 from kbroker.config.broker import BROKER_OPTIONS
 from kbroker.config.topics import TOPIC_OPTIONS
 from kbroker.errors import StartError
-from kbroker.node.startup import CLUSTER_FOLDER
+from kbroker.node import stored_state
 from kbroker.observe import logs
 from kbroker.seams import Disk
 from kbroker.storage.files.text_files import read_properties, write_properties
@@ -60,18 +58,8 @@ def check_stored(settings: Settings, disk: Disk) -> None:
     """Run `check` on the metadata log in the data directory, if it is readable. Changes no file, and takes no lock."""
     if not _omitted(settings, _read(settings, disk)):
         return
-    folder = f"{settings.log_dir}/{CLUSTER_FOLDER}"
-    try:
-        if disk.exists(f"{folder}/{RAFT_JOURNAL}"):
-            from kbroker.cluster.raft.recovery import read_state
-
-            state = read_state(disk, folder)
-        else:
-            state, _ = local.read_state(disk, folder)
-    except (OSError, StartError) as error:  # a running broker may be replacing the files
-        logger.warning("omitted retention options not checked", folder=folder, why=str(error))
-        return
-    check(settings, state, disk)
+    if (state := stored_state.read(settings, disk, "omitted retention options not checked")) is not None:
+        check(settings, state, disk)
 
 
 def save(settings: Settings, disk: Disk) -> None:

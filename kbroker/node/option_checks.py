@@ -1,6 +1,6 @@
 """Finds the options that would make startup fail, by running the same checks as startup.
 
-The checks read the files that options refer to, and the retention options of the previous start. They bind no port, lock no
+The checks read the files that options refer to, and the stored ACLs and retention options. They bind no port, lock no
 data directory, write no file and contact no other host, so they can run while the broker itself is running.
 """
 
@@ -15,14 +15,14 @@ from kbroker.config.given import WrongOptions
 from kbroker.config.sasl import sasl_options
 from kbroker.config.sasl_users import configured_passwords
 from kbroker.errors import StartError
-from kbroker.node import backups, omitted_retention
+from kbroker.node import backups, omitted_retention, stored_acls
 from kbroker.node.monitoring import check_tracing
 from kbroker.node.restore.restoring import Restoring
 from kbroker.peers.tls import LinkTls
 from kbroker.seams import Clock, Disk, Random, Threads
 from kbroker.security import audit
 from kbroker.server.authentication.authenticator import Authenticator
-from kbroker.server.authorization.options import super_users_of
+from kbroker.server.authorization.options import check_links, super_users_of
 from kbroker.server.tls_listener import TlsListener
 
 
@@ -57,8 +57,10 @@ def _checks(
         yield partial(configured_passwords, settings.kbroker_sasl_users, settings.kbroker_sasl_users_file)
     if settings.authorizer_class_name:
         yield partial(super_users_of, settings)
+        yield partial(check_links, settings)
     if settings.kbroker_audit_log:
         yield partial(audit.check_destination, settings.kbroker_audit_log, data_folder=settings.log_dir)
+    yield partial(stored_acls.check_stored, settings, disk)
     yield partial(omitted_retention.check_stored, settings, disk)
 
 

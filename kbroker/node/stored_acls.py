@@ -1,53 +1,35 @@
 """Prevents a broker from starting without an authorizer while the cluster has ACLs, which it would ignore.
 
-There are two exceptions. `kbroker.adopt.without.acls` allows it explicitly. And a backup may be restored without an
-authorizer, for example to inspect it. The restore brings back the ACLs, and such a cluster must survive its restarts.
-
-The cluster state does not say whether its brokers have an authorizer. So a broker of a restored cluster creates a marker
-file in its data directory once it runs with an authorizer, and the exception for restores ends with that file. A new
-directory has no marker either, so the exception also does not cover a broker that joins later without --restore.
+The ACLs of a backup that the broker is about to restore count too. `kbroker.adopt.without.acls` turns the check off.
 """
 
 from __future__ import annotations
 
-from kbroker.cluster.state import ClusterState
+from collections.abc import Collection
+
 from kbroker.config import Settings
 from kbroker.errors import StartError
-from kbroker.storage.directory import LogDirectory
+from kbroker.node import stored_state
+from kbroker.seams import Disk
 
-ENFORCED_FILE = ".acls-enforced"
+
+def check_enforced(settings: Settings, acls: Collection[object], *, owner: str = "the cluster") -> None:
+    """Raise StartError if the broker would ignore `acls`. `owner` says in the message where the ACLs are stored."""
+    if acls and _refuses_acls(settings):
+        raise StartError(
+            f"{owner} has ACLs, but this broker has no authorizer, so every client would have full access. Set "
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or set "
+            "kbroker.adopt.without.acls=true to allow access for all clients"
+        )
 
 
-def check_enforced(settings: Settings, state: ClusterState, directory: LogDirectory) -> None:
-    """Raise StartError if the broker would ignore the ACLs in `state`. Call this before the broker registers."""
-    if not state.acls or settings.authorizer_class_name or settings.kbroker_adopt_without_acls:
+def check_stored(settings: Settings, disk: Disk) -> None:
+    """Run `check_enforced` on the metadata log in the data directory, if it is readable."""
+    if not _refuses_acls(settings):
         return
-    if _is_part_of_restore(settings, state, directory) and not directory.disk.exists(_marker_path(directory)):
-        return
-    raise StartError(
-        "the cluster has ACLs, but this broker has no authorizer, so every client would have full access. Set "
-        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or set "
-        "kbroker.adopt.without.acls=true to allow access for all clients"
-    )
+    if (state := stored_state.read(settings, disk, "stored ACLs not checked")) is not None:
+        check_enforced(settings, state.acls)
 
 
-def mark_enforced(settings: Settings, state: ClusterState, directory: LogDirectory) -> None:
-    """Create the marker file if the cluster was restored and the broker has an authorizer."""
-    path = _marker_path(directory)
-    if state.restored is not None and settings.authorizer_class_name and not directory.disk.exists(path):
-        directory.disk.open(path, create=True).close()
-        directory.disk.sync_dir(directory.path)
-
-
-def _is_part_of_restore(settings: Settings, state: ClusterState, directory: LogDirectory) -> bool:
-    if state.restored is None:
-        return False
-    # A standalone broker registers only after its restore, so `brokers` is empty if it crashed in between.
-    if settings.kbroker_restore_url or state.is_restoring or not state.brokers:
-        return True
-    own = state.brokers.get(settings.node_id)
-    return own is not None and own.directory == directory.identity.directory_id
-
-
-def _marker_path(directory: LogDirectory) -> str:
-    return f"{directory.path}/{ENFORCED_FILE}"
+def _refuses_acls(settings: Settings) -> bool:
+    return not (settings.authorizer_class_name or settings.kbroker_adopt_without_acls)

@@ -15,13 +15,21 @@ from kbroker.cli import main
 from kbroker.cluster.journal import RAFT_JOURNAL
 from kbroker.observe import logs
 from kbroker.testing import Broker
+from tests.support.acls import AUTHORIZER, allow, set_acls
 from tests.support.peers import line_within
+from tests.support.raw_client import RawClient, address_of
 
 LIMIT_S = 60
 TLS = "listeners=SSL://localhost:0 ssl.keystore.type=PEM ssl.keystore.location={folder}/broker.pem"
 SASL = "listeners=SASL_PLAINTEXT://localhost:0 sasl.enabled.mechanisms="
 OAUTH = f"{SASL}OAUTHBEARER sasl.oauthbearer.jwks.endpoint.url=file:{{folder}}/keys"
 ACLS = "authorizer.class.name=StandardAuthorizer"
+# A member whose inter-broker listener has TLS, and whose second listener does not.
+LINKED = (
+    TLS.replace(":0", ":0,PLAINTEXT://127.0.0.1:0")
+    + " ssl.truststore.type=PEM ssl.truststore.location={folder}/broker.pem inter.broker.listener.name=SSL"
+    + " kbroker.cluster.open=true kbroker.cluster.certificate.names=localhost"
+)
 # Options that stop a start, at each place where it looks at them, with words of the refusal.
 WRONG = {
     "log.retention.hour=72": "log.retention.hours",
@@ -39,6 +47,8 @@ WRONG = {
     OAUTH: "Set sasl.oauthbearer.expected.issuer",
     "controller.quorum.voters=0@a:9093,1@b:9093": "this broker would run alone",
     f"{ACLS} super.users=anne": "super.users contains the invalid entry anne",
+    f"{ACLS} kbroker.cluster.open=true": "set kbroker.cluster.allow.plaintext=true",
+    f"{ACLS} {LINKED} kbroker.cluster.listeners=plaintext": "listener PLAINTEXT is PLAINTEXT and accepts other",
     "kbroker.audit.log={folder}/nowhere/audit": "a directory that this process can write to",
     "kbroker.tracing.endpoint=collector": "kbroker.tracing.endpoint",
 }
@@ -121,6 +131,44 @@ def test_an_omitted_retention_of_a_member_is_refused_if_its_metadata_log_is_read
     result = check("kbroker.cluster.open=true")
 
     assert (0, True) == (result.exit_code, "omitted retention options not checked" in result.stderr)
+
+
+@pytest.mark.parametrize(
+    "options", [LINKED, "kbroker.cluster.open=true kbroker.cluster.allow.plaintext=true"]
+)
+def test_a_member_with_an_authorizer_passes_with_either_fix_for_a_plaintext_link(check, options):
+    result = check(f"{ACLS} {options}")
+
+    assert 0 == result.exit_code, result.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_member", ["false", "true"])
+def test_stored_acls_without_an_authorizer_are_refused_next_to_the_running_broker(check, tmp_path, is_member):
+    member = f"kbroker.cluster.open={is_member}"
+    options = AUTHORIZER | {"super.users": "User:ANONYMOUS", "kbroker.cluster.open": is_member}
+    with Broker(options, data_dir=tmp_path / "data") as broker:
+        assert 0 == check(member).exit_code
+        with RawClient(address_of(broker.bootstrap_servers)) as client:
+            set_acls(client, allow("READ", "TOPIC", "t"))
+
+        result = check(member)
+
+        assert (1, True) == (result.exit_code, "set kbroker.adopt.without.acls=true" in result.stderr)
+        fixes = "kbroker.adopt.without.acls=true", f"{ACLS} super.users=User:ANONYMOUS"
+        assert [0, 0] == [check(f"{member} {fix}").exit_code for fix in fixes]
+
+
+def test_only_a_metadata_log_that_is_needed_and_unreadable_gets_a_warning(check, tmp_path):
+    warning = "stored ACLs not checked"
+    assert warning not in check("").stderr
+    (tmp_path / "data/cluster").mkdir(parents=True)
+    (tmp_path / "data/cluster" / RAFT_JOURNAL).write_bytes(b"damaged" * 100)
+
+    result = check("")
+
+    assert (0, True) == (result.exit_code, warning in result.stderr)
+    assert warning not in check(ACLS).stderr
 
 
 KRAFT_NODE = (

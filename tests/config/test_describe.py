@@ -79,6 +79,7 @@ def test_every_broker_option_of_kafka_is_listed_with_its_type_default_and_kind()
         "kbroker.cluster.voters",
         "kbroker.cluster.seed",
         "kbroker.cluster.listeners",
+        "kbroker.cluster.allow.plaintext",
         "kbroker.cluster.certificate.names",
         "kbroker.cluster.voter.count",
         "kbroker.cluster.founding.brokers",

@@ -22,7 +22,11 @@ WAIT_SECONDS = 90
 eventually = partial(waiting.eventually, limit_s=WAIT_SECONDS, pause_s=0.1)
 
 
-OPTIONS_OF_0_26 = ("kbroker.trash.keep.ms", "kbroker.internal.topics.protected")
+OPTIONS_OF_0_26 = (
+    "kbroker.trash.keep.ms",
+    "kbroker.internal.topics.protected",
+    "kbroker.cluster.allow.plaintext",
+)
 
 
 def known_to_releases(options: dict[str, str]) -> dict[str, str]:

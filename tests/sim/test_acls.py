@@ -10,6 +10,8 @@ from kbroker.protocol.messages.topics import CreatePartitionsRequest, CreatePart
 from tests.sim.cluster import SimCluster
 from tests.support.acls import AUTHORIZER, allow, creating, deleting
 
+FIREWALLED = {"kbroker.cluster.allow.plaintext": "true"}
+
 
 @pytest.mark.parametrize("wiped", [False, True])
 def test_a_broker_that_was_away_serves_by_the_newest_acls(wiped):
@@ -63,12 +65,36 @@ def test_a_single_broker_refuses_a_directory_that_uses_a_later_level():
             sim.start()
 
 
-@pytest.mark.parametrize("size, options, warnings", [(3, AUTHORIZER, 1), (3, {}, 0), (1, AUTHORIZER, 0)])
-def test_a_cluster_with_acls_warns_of_links_without_tls(size, options, warnings):
+@pytest.mark.parametrize(
+    "size, options, warnings",
+    [
+        (3, AUTHORIZER | FIREWALLED, 1),
+        (3, AUTHORIZER | {"super.users": "User:admin; User:ANONYMOUS"}, 1),
+        (3, AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}, 1),
+        (3, {}, 0),
+        (1, AUTHORIZER, 0),
+    ],
+)
+def test_a_cluster_with_acls_that_may_have_links_without_tls_warns_of_them(size, options, warnings):
     with SimCluster(size, options=options) as sim:
         sim.start()
 
         assert warnings == len(sim[0].lines("can act as a broker"))
+
+
+def test_a_member_with_acls_and_a_link_without_tls_writes_nothing_and_starts_with_the_option_from_its_error():
+    with SimCluster(3, options=AUTHORIZER | {"super.users": "User:admin;User:ANONYMOUS2"}) as sim:
+        with pytest.raises(StartError, match=r"listener PLAINTEXT is PLAINTEXT.*bypass all ACLs") as refusal:
+            sim.start()
+        sim.run(1)
+        assert [] == sim[0].files()
+
+        for broker in sim.brokers:
+            broker.options |= dict([str(refusal.value).rpartition(", set ")[2].split("=")])
+        sim.start()
+
+        with pytest.raises(KafkaError, match="TOPIC_AUTHORIZATION_FAILED"):
+            sim.wait(sim.client.create_topic("t"))
 
 
 def grow(client):
@@ -87,7 +113,7 @@ def grow(client):
     ids=["create", "delete", "configure", "grow"],
 )
 def test_a_principal_without_acls_adds_nothing_to_the_clusters_log(change):
-    with SimCluster(3, options=AUTHORIZER) as sim:
+    with SimCluster(3, options=AUTHORIZER | FIREWALLED) as sim:
         sim.start()
         sim.run(5)
         before = sim[0].node.cluster.status.index
@@ -102,7 +128,7 @@ def test_a_principal_without_acls_adds_nothing_to_the_clusters_log(change):
 
 @pytest.mark.parametrize("resource", [("CLUSTER",), ("TOPIC", "t")])
 def test_a_principal_that_may_create_a_topic_is_checked_against_the_newest_state(resource):
-    with SimCluster(3, options=AUTHORIZER) as sim:
+    with SimCluster(3, options=AUTHORIZER | FIREWALLED) as sim:
         sim.start()
         log = sim[0].node.cluster
         log.propose(AlterAcls([allow("CREATE", *resource, user="ANONYMOUS")]), lambda *_: None)

@@ -1,13 +1,13 @@
 """Brokers that start without an authorizer in a cluster that has ACLs."""
 
 from contextlib import contextmanager
-from unittest.mock import Mock
 
 import pytest
 
+from kbroker.bucket import layout
 from kbroker.errors import StartError
-from kbroker.node.stored_acls import check_enforced
-from tests.sim.backups import backed_up, saved
+from tests.sim.backups import backed_up, saved, write
+from tests.sim.broker import DATA_DIR
 from tests.sim.cluster import SimCluster
 from tests.sim.world.bucket import URL
 from tests.support.acls import AUTHORIZER, allow, creating, deleting
@@ -16,6 +16,9 @@ SECURED = AUTHORIZER | {"super.users": "User:ANONYMOUS"}
 UNSECURED = dict.fromkeys(SECURED, "")
 ACL = allow("READ", "TOPIC", "t")
 REFUSAL = r"the cluster has ACLs.*Set authorizer\.class\.name=.*kbroker\.adopt\.without\.acls=true"
+BACKUP_REFUSAL = REFUSAL.replace("the cluster", "the backup")
+OVERRIDE = {"kbroker.adopt.without.acls": "true"}
+FIXES = pytest.mark.parametrize("fix", [SECURED, OVERRIDE], ids=["authorizer", "override"])
 SIZES = [1, pytest.param(3, marks=pytest.mark.slow)]
 
 
@@ -30,22 +33,24 @@ def restart(sim, broker, options):
 
 
 @contextmanager
-def restored(size, options):
-    """Yield a cluster with `options` that was restored from the backup of a cluster with an ACL."""
+def restoring(size, options):
+    """Yield a stopped cluster with `options` that will restore the backup of a cluster with an ACL and a record."""
     with backed_up(1, SECURED) as source:
         source.wait(source.client.ask(source[0], creating(ACL)))
+        write(source, b"private")
         saved(source)
     with new_cluster(size, options | {"kbroker.restore.url": URL}) as sim:
         sim.store.objects.update(source.store.objects)
-        sim.start()
-        assert [ACL] == list(sim.newest.state.acls)
         yield sim
 
 
+def downloaders(sim):
+    """Return the brokers that have read records from the bucket."""
+    return {broker for broker, _, name in sim.store.requests if layout.data_number(name)}
+
+
 @pytest.mark.parametrize("size", SIZES)
-@pytest.mark.parametrize(
-    "fix", [SECURED, {"kbroker.adopt.without.acls": "true"}], ids=["authorizer", "override"]
-)
+@FIXES
 def test_a_broker_that_would_ignore_the_acls_starts_only_with_a_fix_from_its_error(size, fix):
     with new_cluster(size, SECURED) as sim:
         sim.start()
@@ -72,48 +77,78 @@ def test_a_broker_needs_no_authorizer_if_the_last_acl_was_deleted_while_it_was_d
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_a_cluster_that_was_restored_without_an_authorizer_survives_its_restarts(size):
-    with restored(size, {}) as sim:
-        for options in ({}, {"kbroker.restore.url": ""}):
-            for broker in sim.brokers:
-                broker.power_cut()
-                broker.options |= options
+@FIXES
+def test_a_backup_with_acls_is_refused_before_the_download_and_restored_with_a_fix_from_the_error(size, fix):
+    with restoring(size, {}) as sim:
+        with pytest.raises(StartError, match=BACKUP_REFUSAL):
+            sim.start()
+        sim.run(60)
+        assert (set(), []) == (downloaders(sim), [each for each in sim.brokers if each.serving])
+
+        for broker in sim.brokers:
+            broker.kill()
+            broker.options |= fix
+        sim.start()
+
+        assert ([ACL], True) == (list(sim.newest.state.acls), bool(downloaders(sim)))
+
+
+def test_a_refused_restore_has_not_begun():
+    with restoring(1, {}) as sim:
+        with pytest.raises(StartError, match=BACKUP_REFUSAL):
             sim.start()
 
-        assert [ACL] == list(sim.newest.state.acls)
+        restart(sim, sim[0], {"kbroker.restore.url": ""})
 
-
-@pytest.mark.parametrize("size", SIZES)
-@pytest.mark.parametrize("options", [SECURED, {}], ids=["at the restore", "later"])
-def test_a_restored_broker_that_has_had_an_authorizer_needs_it(size, options):
-    with restored(size, options) as sim:
-        if not options:
-            restart(sim, sim[0], SECURED)
-        sim[0].power_cut()
-
-        with pytest.raises(StartError, match=REFUSAL):
-            restart(sim, sim[0], UNSECURED)
+        assert None is sim[0].state.restored
 
 
 @pytest.mark.slow
-def test_a_new_disk_in_a_restored_cluster_does_not_allow_a_start_without_an_authorizer():
-    with restored(3, SECURED) as sim:
-        sim[0].kill()
-        sim[0].wipe()
+def test_a_broker_that_has_read_an_older_point_without_acls_takes_no_part_in_the_restore_of_a_newer_one():
+    with backed_up(1) as source:
+        saved(source)
+    with restoring(3, SECURED) as sim:
+        late, older, newer = sim[2], source.store.objects, dict(sim.store.objects)
+
+        def show_point(broker, operation, name):
+            sim.store.objects.clear()
+            sim.store.objects.update(older if broker == late.name else newer)
+
+        sim.store.on_request.append(show_point)
+        late.options |= UNSECURED
+        for broker in sim.brokers:
+            broker.start()
+        sim.until(lambda: any(broker == late.name for broker, _, _ in sim.store.requests))
+        late.pause()
+        sim.until(lambda: sim[0].state.is_restoring)
+        late.resume()
+
+        with pytest.raises(StartError, match=BACKUP_REFUSAL):
+            sim.start()
+        assert late.name not in downloaders(sim)
+
+
+@FIXES
+def test_a_directory_with_the_marker_that_version_0_25_wrote_after_a_restore_opens(fix):
+    with restoring(1, SECURED) as sim:
+        sim.start()
+        sim.stop()
+        sim[0].disk.open(f"{DATA_DIR}/.acls-enforced", create=True).close()
+
+        sim[0].options |= UNSECURED | fix
+        sim.start()
+
+        assert [b"private"] == list(sim[0].records("t", 0).values())
+
+
+@pytest.mark.parametrize("size", SIZES)
+@pytest.mark.parametrize("url", [URL, ""], ids=["with --restore", "without --restore"])
+def test_a_cluster_that_was_restored_without_an_authorizer_needs_the_override_at_every_start(size, url):
+    with restoring(size, OVERRIDE) as sim:
+        sim.start()
 
         with pytest.raises(StartError, match=REFUSAL):
-            restart(sim, sim[0], UNSECURED | {"kbroker.restore.url": ""})
+            restart(sim, sim[0], {"kbroker.adopt.without.acls": "false", "kbroker.restore.url": url})
 
-
-def test_a_broker_without_the_restore_option_joins_without_an_authorizer_only_during_the_restore():
-    settings = Mock(
-        node_id=1, authorizer_class_name="", kbroker_adopt_without_acls=False, kbroker_restore_url=""
-    )
-    state = Mock(acls=[ACL], brokers={0: Mock()}, is_restoring=True)
-    unmarked = Mock(disk=Mock(exists=lambda path: False))
-
-    check_enforced(settings, state, unmarked)
-
-    state.is_restoring = False
-    with pytest.raises(StartError, match=REFUSAL):
-        check_enforced(settings, state, unmarked)
+        restart(sim, sim[0], OVERRIDE)
+        assert [ACL] == list(sim[0].state.acls)

@@ -63,6 +63,14 @@ def test_a_wrong_option_of_one_broker_is_named_and_leaves_nothing_behind(tmp_pat
     assert [] == list(tmp_path.iterdir())
 
 
+def test_a_cluster_with_an_authorizer_needs_no_certificates_and_denies_anonymous_clients():
+    with (
+        Cluster(2, authorizer_class_name="StandardAuthorizer", super_users="User:admin") as cluster,
+        pytest.raises(KafkaError, match="AUTHORIZATION_FAILED"),
+    ):
+        cluster.create_topic("orders")
+
+
 def test_data_dir_keeps_the_data_for_the_next_cluster(tmp_path):
     with Cluster(3, data_dir=tmp_path) as first:
         first.create_topic("kept")

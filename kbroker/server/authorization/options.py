@@ -45,12 +45,28 @@ def super_users_of(settings: Settings) -> list[str]:
     return users
 
 
-def warn_of_open_links(settings: Settings) -> None:
-    """Warn about each PLAINTEXT inter-broker listener, on which anyone can act as a broker and bypass the ACLs."""
+def check_links(settings: Settings) -> None:
+    """Raise StartError if a broker with an authorizer accepts other brokers on a PLAINTEXT listener.
+
+    Anybody can act as a broker on such a listener, and bypass the ACLs. A cluster that already trusts anonymous clients
+    only gets a warning, because that is how Kafka's brokers are authorized on a PLAINTEXT listener.
+    """
+    is_allowed = (
+        settings.kbroker_cluster_allow_plaintext
+        or settings.allow_everyone_if_no_acl_found
+        or "User:ANONYMOUS" in map(str.strip, settings.super_users.split(";"))
+    )
     for at in settings.listeners:
-        if settings.links_brokers(at.listener) and at.protocol == "PLAINTEXT":
-            logger.warning(
-                "anybody who reaches this listener can act as a broker, past all ACLs",
-                listener=at.listener,
-                cure="use SSL listeners in inter.broker.listener.name and kbroker.cluster.listeners",
+        if not (settings.links_brokers(at.listener) and at.protocol == "PLAINTEXT"):
+            continue
+        if not is_allowed:
+            raise StartError(
+                f"listener {at.listener} is PLAINTEXT and accepts other brokers, so anybody who can reach it could "
+                "act as a broker and bypass all ACLs. Use TLS between the brokers (docs/security.md#between-brokers). "
+                "If a firewall admits only the brokers to that listener, set kbroker.cluster.allow.plaintext=true"
             )
+        logger.warning(
+            "anybody who reaches this listener can act as a broker, past all ACLs",
+            listener=at.listener,
+            cure="use SSL listeners in inter.broker.listener.name and kbroker.cluster.listeners",
+        )
