@@ -1,5 +1,6 @@
 """The options of a broker in a container. tests/image runs the image itself."""
 
+import re
 import socket
 from dataclasses import dataclass, field
 
@@ -108,7 +109,17 @@ def test_mounts_are_told_apart_by_how_long_their_files_last():
     assert {"/tmp": Mount.MEMORY, "/named": Mount.VOLUME, DATA: Mount.ANONYMOUS} == parse_mounts(mountinfo)
 
 
-@pytest.mark.parametrize("path", ["/var/lib/kafka", "/tmp"])
+OTHER_VOLUMES = [
+    "/bitnami",
+    "/bitnami/kafka",
+    "/bitnami/kafka/data",
+    "/kafka/data",
+    "/var/lib/redpanda",
+    "/var/lib/redpanda/data",
+]
+
+
+@pytest.mark.parametrize("path", ["/var/lib/kafka", "/tmp", *OTHER_VOLUMES])
 def test_a_volume_counts_as_unused_only_if_the_data_goes_to_an_anonymous_one(path):
     def unused(data):
         files = FakeFiles({f"{DATA}/meta.properties": ""}, {path: Mount.VOLUME, DATA: data})
@@ -135,6 +146,39 @@ def test_a_log_directory_inside_the_anonymous_volume_stops_the_start_unless_it_h
 
     with_own = FakeFiles(mounts={**mounts, f"{DATA}/kraft": Mount.VOLUME})
     assert inside == settings_of(with_own, KAFKA_LOG_DIRS=inside).log_dir
+
+
+@pytest.mark.parametrize("path", OTHER_VOLUMES)
+def test_another_images_volume_stops_the_first_start_only_if_the_data_goes_to_the_anonymous_volume(path):
+    files = FakeFiles(
+        {"meta.properties": ""}, {"/tmp": Mount.VOLUME, path: Mount.VOLUME, DATA: Mount.ANONYMOUS}
+    )
+
+    with pytest.raises(StartError, match=f"mounted at {path}, .*Mount your volume at {DATA} instead$"):
+        settings_of(files)
+
+    assert f"{path}/logs" == settings_of(files, KAFKA_LOG_DIRS=f"{path}/logs").log_dir
+    assert DATA == settings_of(FakeFiles(mounts={path: Mount.VOLUME, DATA: Mount.VOLUME})).log_dir
+    assert DATA == settings_of(FakeFiles(mounts={path: Mount.ANONYMOUS, DATA: Mount.ANONYMOUS})).log_dir
+
+
+@pytest.mark.parametrize(
+    "path, variables, log_dir",
+    [
+        ("/bitnami", {}, "/bitnami/kafka/data"),
+        ("/bitnami/kafka", {}, "/bitnami/kafka/data"),
+        ("/kafka/data", {}, "/kafka/data/1"),
+        ("/kafka/data", {"NODE_ID": "2"}, "/kafka/data/2"),
+        ("/kafka/data", {"BROKER_ID": "3"}, "/kafka/data/3"),
+    ],
+)
+def test_another_images_volume_with_kafkas_data_is_refused_with_that_directory(path, variables, log_dir):
+    files = FakeFiles({f"{log_dir}/meta.properties": ""}, {path: Mount.VOLUME, DATA: Mount.ANONYMOUS})
+
+    with pytest.raises(StartError, match=rf"set KAFKA_LOG_DIRS={log_dir}\. "):
+        settings_of(files, **variables)
+
+    assert log_dir == settings_of(files, **variables, KAFKA_LOG_DIRS=log_dir).log_dir
 
 
 def test_a_volume_for_scratch_files_does_not_stop_the_start():
@@ -412,3 +456,142 @@ def test_bitnamis_variables_that_ask_for_no_protection_do_not_stop_the_start():
     )
 
     assert [("", 9092)] == addresses(settings.listeners)
+
+
+RETENTION = {
+    "KAFKA_CFG_LOG_RETENTION_MS": "-1",
+    "KAFKA_CFG_LOG_RETENTION_MINUTES": "100000",
+    "KAFKA_CFG_LOG_RETENTION_HOURS": "-1",
+    "KAFKA_CFG_LOG_RETENTION_BYTES": "1000000",
+    "KAFKA_CFG_LOG_CLEANUP_POLICY": "compact",
+    "KAFKA_CFG_LOG_CLEANER_DELETE_RETENTION_MS": "1000000000",
+    "KAFKA_CFG_LOG_CLEANER_MIN_COMPACTION_LAG_MS": "1000000000",
+    "KAFKA_CFG_OFFSETS_RETENTION_MINUTES": "100000",
+}
+
+
+def test_bitnamis_retention_variables_stop_the_first_start_and_apply_once_renamed_as_the_error_says():
+    with pytest.raises(StartError) as refused:
+        settings_of(**RETENTION)
+
+    names = dict(
+        re.findall(r"^this image ignores (\w+),.* Rename it to (\w+)$", str(refused.value), re.MULTILINE)
+    )
+    renamed = {names[variable]: value for variable, value in RETENTION.items()}
+    for variables in renamed, renamed | RETENTION:
+        topic = settings_of(**variables).topic_config({})
+        assert (-1, 1_000_000, ["compact"]) == (
+            topic.retention_ms,
+            topic.retention_bytes,
+            [*topic.cleanup_policy],
+        )
+
+
+@pytest.mark.parametrize(
+    "variables, ours",
+    [
+        (
+            {"KAFKA_CFG_LOG_RETENTION_HOURS": "-1", "KAFKA_LOG_RETENTION_HOURS": "168"},
+            "KAFKA_LOG_RETENTION_HOURS",
+        ),
+        ({"KAFKA_CFG_LOG_DIRS": "/bitnami/kafka/data"}, "KAFKA_LOG_DIRS"),
+        ({"KAFKA_CFG_LOG_DIR": "/data"}, "KAFKA_LOG_DIRS"),
+        ({"KAFKA_DATA": "/data"}, "KAFKA_LOG_DIRS"),
+        ({"KAFKA_CREATE_TOPICS": "orders:1:1,prices:3:1:compact"}, "KBROKER_APPLY"),
+        ({"CREATE_TOPICS": "prices:3:1:compact"}, "KBROKER_APPLY"),
+    ],
+)
+def test_another_images_storage_variable_stops_the_first_start_and_is_a_warning_with_data(
+    variables, ours, tmp_path, caplog
+):
+    message = f"this image ignores {next(iter(variables))},.* {ours}"
+    variables = variables | {"KAFKA_LOG_DIRS": str(tmp_path)}
+    with pytest.raises(StartError, match=message):
+        load(variables, None, {})
+    (tmp_path / "meta.properties").touch()
+
+    assert str(tmp_path) == load(variables, None, {}).log_dir
+    assert re.search(message, caplog.text)
+
+
+def test_another_images_variables_that_change_nothing_do_not_stop_the_start():
+    options = options_of(
+        {
+            "KAFKA_CFG_LOG_RETENTION_HOURS": "168",
+            "KAFKA_CFG_LOG_RETENTION_MS": " ",
+            "KAFKA_CFG_LOG_CLEANUP_POLICY": "delete",
+            "KAFKA_CFG_LOG_RETENTION_CHECK_INTERVAL_MS": "1000",
+            "KAFKA_CFG_LOG_DIRS": f"{DATA}/",
+            "KAFKA_CREATE_TOPICS": "compact:1:1,orders:1:1:delete",
+        },
+        {},
+        FakeFiles(),
+    )
+
+    assert [] == options.lost_settings
+
+
+def test_one_error_names_the_volume_and_every_variable():
+    files = FakeFiles(mounts={"/bitnami/kafka": Mount.VOLUME, DATA: Mount.ANONYMOUS})
+
+    with pytest.raises(
+        StartError, match=r"mounted at /bitnami/kafka.*\n.*RETENTION_MS.*\n.*KAFKA_CFG_LOG_DIRS"
+    ):
+        settings_of(files, KAFKA_CFG_LOG_RETENTION_MS="-1", KAFKA_CFG_LOG_DIRS="/bitnami/kafka/data")
+
+
+DEBEZIUM_NODE = {
+    "NODE_ID": "2",
+    "NODE_ROLE": "combined",
+    "KAFKA_LISTENERS": "CONTROLLER://b:9093,PLAINTEXT://b:9092",
+    "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://b:9092",
+}
+THREE_VOTERS = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093,3@c:9093"}
+MAPPED = {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"KAFKA_CONTROLLER_QUORUM_VOTERS": "2@b:9093"},
+        {"KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "b:9093"},
+        {"KAFKA_CONTROLLER_QUORUM_VOTERS": "2@b:9093", **MAPPED},
+    ],
+)
+def test_a_single_debezium_node_keeps_the_default_id_and_does_not_open_its_controller_listener(change):
+    settings = settings_of(**DEBEZIUM_NODE | change)
+
+    assert (1, None, [("b", 9092)]) == (settings.node_id, settings.cluster, addresses(settings.listeners))
+
+
+@pytest.mark.parametrize("change, node_id", [({}, 2), ({"KAFKA_NODE_ID": "3"}, 3)])
+def test_debezium_nodes_form_a_cluster(change, node_id):
+    settings = settings_of(**DEBEZIUM_NODE | THREE_VOTERS | change)
+
+    assert (node_id, [1, 2, 3]) == (settings.node_id, list(settings.cluster.voters))
+    assert "CONTROLLER" == settings.inter_broker_listener
+
+
+def test_a_debezium_broker_of_another_nodes_cluster_is_refused_unless_its_own_id_is_the_voters():
+    variables = DEBEZIUM_NODE | {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093"}
+
+    with pytest.raises(StartError, match="specifies another node"):
+        settings_of(**variables)
+
+    assert None is settings_of(**variables, KAFKA_BROKER_ID="1").cluster
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {},
+        THREE_VOTERS | {"KAFKA_KBROKER_CLUSTER_VOTERS": "1@a:9093,2@b:9093,3@c:9093"},
+        THREE_VOTERS | {"KAFKA_KBROKER_CLUSTER_SEED": "a:9093"},
+        {"KAFKA_CONTROLLER_QUORUM_VOTERS": "2@b:9093", "KAFKA_CONTROLLER_LISTENER_NAMES": "OTHER"},
+    ],
+    ids=["no quorum", "own voters", "own seed", "another controller listener"],
+)
+def test_a_listener_named_controller_stays_open_if_it_is_not_a_kraft_nodes_controller_listener(change):
+    settings = settings_of(**DEBEZIUM_NODE | MAPPED | change)
+
+    assert (1, [("b", 9093), ("b", 9092)]) == (settings.node_id, addresses(settings.listeners))

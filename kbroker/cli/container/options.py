@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from kbroker.cli.container.mounts import Mount
-from kbroker.cli.container.quorum import cluster_overrides, why_alone
+from kbroker.cli.container.quorum import cluster_overrides, debezium_node_id, debezium_options, why_alone
 from kbroker.config.environment import FILE, PREFIX, from_environment
 from kbroker.errors import StartError
 
@@ -21,6 +21,16 @@ DATA = f"{DATA_PARENT}/data"
 SECRETS = "/etc/kafka/secrets"
 # The defaults of log.dirs in apache/kafka. Many compose files set one of these but mount their volume at DATA.
 KAFKA_LOG_DIRS = ("/tmp/kraft-combined-logs", "/tmp/kafka-logs")
+# The paths at which users mount the data volume of Bitnami's, Debezium's and Redpanda's images, each with the directory in
+# which that image keeps Kafka's data. Redpanda has its own format.
+OTHER_VOLUMES = {
+    "/bitnami/kafka/data": "/bitnami/kafka/data",
+    "/bitnami/kafka": "/bitnami/kafka/data",
+    "/bitnami": "/bitnami/kafka/data",
+    "/kafka/data": "/kafka/data/{node_id}",
+    "/var/lib/redpanda/data": "",
+    "/var/lib/redpanda": "",
+}
 
 # Variables that name a file in SECRETS, and the option that each one sets. For STORES, the option is set to the
 # file's path. For PASSWORDS, it is set to the file's content.
@@ -57,6 +67,7 @@ class Options:
     replaced_log_dir: str | None  # the configured log directory, if the volume at DATA is used instead
     # The path of a volume that seems meant for the data, if the data goes to an anonymous volume instead.
     unused_volume: str | None
+    lost_settings: list[str]  # warnings about other images' variables for keeping records
     why_alone: str | None  # a warning if the options suggest a cluster, but this broker runs on its own
 
 
@@ -95,6 +106,7 @@ def options_of(environment: Mapping[str, str], given: Mapping[str, str], files: 
     named_by = {text: name for name, text in plain.items() if name.startswith(PREFIX) and name.endswith(FILE)}
     found = from_environment(plain, lambda path: _secret(named_by[path], path, "", files))
     overrides = _jaas_file(environment) | found.options | _tls_options(environment, files)
+    overrides |= debezium_options({**given, **overrides}, environment)
     options = {**given, **overrides}
     if found.foreign:
         from kbroker.cli.container.foreign import refuse_dropped_protection
@@ -116,13 +128,15 @@ def options_of(environment: Mapping[str, str], given: Mapping[str, str], files: 
     has_data = _has_data(log_dir, files)
     alone = why_alone(options | of_cluster, environment, has_data=has_data)
     unused = _unused_volume(log_dir, files)
-    # A volume at /tmp may be the scratch space of a read-only container, and existing data must stay accessible.
-    if unused == DATA_PARENT and not has_data:
-        raise StartError(
-            f"a volume is mounted at {DATA_PARENT}, but {DATA} is a separate, anonymous volume, so a new "
-            f"container would lose all records. Mount your volume at {DATA} instead"
-        )
-    return Options(overrides, sorted(found.unknown), replaced, unused, alone)
+    lost = []
+    if found.foreign or "CREATE_TOPICS" in environment:
+        from kbroker.cli.container.foreign import lost_storage_settings
+
+        lost = lost_storage_settings(environment, options, log_dir)
+    # Existing data must stay accessible, so these problems prevent only the first startup.
+    if not has_data and (problems := [*_volume_problems(unused, environment, files), *lost]):
+        raise StartError("\n".join(problems))
+    return Options(overrides, sorted(found.unknown), replaced, unused, lost, alone)
 
 
 def _tls_options(environment: Mapping[str, str], files: Files) -> dict[str, str]:
@@ -204,7 +218,28 @@ def _unused_volume(log_dir: str, files: Files) -> str | None:
         folder = posixpath.dirname(folder)
     if folder != DATA or files.mount_at(DATA) is not Mount.ANONYMOUS:
         return None
-    return next((path for path in (DATA_PARENT, "/tmp") if files.mount_at(path) is Mount.VOLUME), None)
+    paths = (DATA_PARENT, *OTHER_VOLUMES, "/tmp")
+    return next((path for path in paths if files.mount_at(path) is Mount.VOLUME), None)
+
+
+def _volume_problems(unused: str | None, environment: Mapping[str, str], files: Files) -> list[str]:
+    """Return the error message about the `unused` volume, if that volume is certainly meant for the data."""
+    if (
+        unused is None or unused == "/tmp"
+    ):  # a volume at /tmp may be the scratch space of a read-only container
+        return []
+    fix = f"Mount your volume at {DATA} instead"
+    # Mounted at DATA, such a volume would look empty, because Kafka's data is in a subdirectory.
+    of_kafka = OTHER_VOLUMES.get(unused, "").format(node_id=debezium_node_id(environment) or 1)
+    if of_kafka and _has_data(of_kafka, files):
+        fix = (
+            f"The volume has Kafka's data. To take that data over (docs/moving.md), set KAFKA_LOG_DIRS={of_kafka}. "
+            f"Otherwise mount an empty volume at {DATA} instead"
+        )
+    return [
+        f"a volume is mounted at {unused}, but {DATA} is a separate, anonymous volume, so a new container would "
+        f"lose all records. {fix}"
+    ]
 
 
 def _cluster_id(environment: Mapping[str, str]) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kbroker.config.environment import bitnami_options
-from kbroker.config.kafka_cluster import VOTERS, items, node_id, other_nodes
+from kbroker.config.kafka_cluster import BOOTSTRAP, VOTERS, items, node_id, other_nodes
 from kbroker.config.listeners import parse_protocol_map
 from kbroker.errors import StartError
 
@@ -17,6 +17,28 @@ _CURE = (
     "set KAFKA_KBROKER_CLUSTER_VOTERS=1@kafka-1:19092,2@kafka-2:19092,3@kafka-3:19092 on every broker, "
     "with the ids and inter-broker listener addresses of three brokers"
 )
+
+
+def debezium_options(options: Mapping[str, str], environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the options of a KRaft node that Debezium's image supplies, and that its compose files therefore omit.
+
+    Options that already form a cluster in kbroker's own way are left alone, because they may use the CONTROLLER listener
+    between the brokers. NODE_ID is read only in a quorum of several nodes: a single node's stored data has the default id.
+    """
+    is_own_cluster = options.get("kbroker.cluster.voters") or options.get("kbroker.cluster.seed")
+    if is_own_cluster or not (items(options, VOTERS) or items(options, BOOTSTRAP)):
+        return {}
+    supplied = {}
+    if "CONTROLLER" in _by_name(items(options, "listeners")) and "controller.listener.names" not in options:
+        supplied["controller.listener.names"] = "CONTROLLER"
+    if items(options, VOTERS)[1:] and not node_id(options) and (own := debezium_node_id(environment)):
+        supplied["node.id"] = own
+    return supplied
+
+
+def debezium_node_id(environment: Mapping[str, str]) -> str:
+    """Return the node id that Debezium's image would use, or an empty string for its default."""
+    return (environment.get("NODE_ID") or environment.get("BROKER_ID", "")).strip()
 
 
 def cluster_overrides(options: Mapping[str, str]) -> dict[str, str]:
@@ -67,9 +89,12 @@ def why_alone(options: Mapping[str, str], environment: Mapping[str, str], *, has
     """Return a warning if this node runs as a single broker although its options suggest a larger cluster.
 
     Raises StartError instead if the options certainly describe a larger cluster, and the node has no data yet. Bitnami's
-    variables count as evidence, although they configure nothing. `options` must include the `cluster_overrides`.
+    variables and Debezium's node id count as evidence, even if they configure nothing. `options` must include the
+    `cluster_overrides`.
     """
     ignored = bitnami_options(environment)
+    if not node_id({**ignored, **options}):
+        ignored["node.id"] = debezium_node_id(environment)
     others = other_nodes({**ignored, **options})
     if others is None:
         return None

@@ -97,6 +97,8 @@ def load(
             path=settings.log_dir,
             mounted_at=options.unused_volume,
         )
+    for message in options.lost_settings:
+        logger.warning("a variable of another image has no effect", why=message)
     return settings
 
 
