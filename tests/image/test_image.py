@@ -170,9 +170,10 @@ def test_data_outlasts_a_container_whose_tmp_is_a_tmpfs(docker):
     assert "kept\n" == docker.broker(*options).shell("kbroker consume orders --stop-at-end")
 
 
-def test_a_volume_above_the_data_directory_is_refused_and_works_at_the_path_in_the_error(docker):
+def test_a_volume_at_another_path_is_refused_and_works_at_the_path_in_the_error(docker):
     volume = docker.volume()
 
+    assert f"Mount your volume at {DATA}" in refusal(docker.start(f"-v{volume}:/bitnami/kafka"))
     assert f"Mount your volume at {DATA}" in refusal(docker.start(f"-v{volume}:/var/lib/kafka"))
 
     broker = docker.broker(f"-v{volume}:{DATA}")

@@ -54,7 +54,7 @@ def check_links(settings: Settings) -> None:
     is_allowed = (
         settings.kbroker_cluster_allow_plaintext
         or settings.allow_everyone_if_no_acl_found
-        or "User:ANONYMOUS" in map(str.strip, settings.super_users.split(";"))
+        or "User:ANONYMOUS" in super_users_in(settings.super_users)
     )
     for at in settings.listeners:
         if not (settings.links_brokers(at.listener) and at.protocol == "PLAINTEXT"):
