@@ -17,7 +17,7 @@ from kbroker.security.acl_index import AclIndex
 from kbroker.security.acls import CLUSTER_NAME, Acl, Operation, Resource
 from kbroker.security.audit import AuditLog, writer_of
 from kbroker.server.authorization.guards import guarded
-from kbroker.server.authorization.options import super_users_of
+from kbroker.server.authorization.options import super_users_of, warn_of_open_links
 from kbroker.server.call import Caller
 from kbroker.server.needs import DENIAL_CODES, Needs
 
@@ -37,6 +37,8 @@ class Authorizer:
 
     def __init__(self, settings: Settings, state: ClusterState, clock: Clock) -> None:
         self._enforces = bool(settings.authorizer_class_name)
+        if self._enforces:
+            warn_of_open_links(settings)
         self._state = state
         self.index = AclIndex(
             super_users_of(settings) if self._enforces else (),

@@ -56,17 +56,24 @@ def check_links(settings: Settings) -> None:
         or settings.allow_everyone_if_no_acl_found
         or "User:ANONYMOUS" in super_users_in(settings.super_users)
     )
-    for at in settings.listeners:
-        if not (settings.links_brokers(at.listener) and at.protocol == "PLAINTEXT"):
-            continue
-        if not is_allowed:
-            raise StartError(
-                f"listener {at.listener} is PLAINTEXT and accepts other brokers, so anybody who can reach it could "
-                "act as a broker and bypass all ACLs. Use TLS between the brokers (docs/security.md#between-brokers). "
-                "If a firewall admits only the brokers to that listener, set kbroker.cluster.allow.plaintext=true"
-            )
+    if not is_allowed and (names := _open_links(settings)):
+        raise StartError(
+            f"listener {names[0]} is PLAINTEXT and accepts other brokers, so anybody who can reach it could "
+            "act as a broker and bypass all ACLs. Use TLS between the brokers (docs/security.md#between-brokers). "
+            "If a firewall admits only the brokers to that listener, set kbroker.cluster.allow.plaintext=true"
+        )
+
+
+def warn_of_open_links(settings: Settings) -> None:
+    """Warn about each PLAINTEXT inter-broker listener, on which anyone can act as a broker and bypass the ACLs."""
+    for name in _open_links(settings):
         logger.warning(
             "anybody who reaches this listener can act as a broker, past all ACLs",
-            listener=at.listener,
+            listener=name,
             cure="use SSL listeners in inter.broker.listener.name and kbroker.cluster.listeners",
         )
+
+
+def _open_links(settings: Settings) -> list[str]:
+    plaintext = (at.listener for at in settings.listeners if at.protocol == "PLAINTEXT")
+    return [name for name in plaintext if settings.links_brokers(name)]
