@@ -266,6 +266,12 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+def pytest_runtest_logstart() -> None:
+    """Note when the test begins, for the timeout messages of its waits."""
+    if waits := sys.modules.get("kbroker.testing.waits"):
+        waits.note_test_start()
+
+
 @pytest.hookimpl(trylast=True)  # runs after the fixtures, so that chaos does not hit their requests
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Start injecting random faults if the test has the `kafka_chaos` marker."""

@@ -295,7 +295,7 @@ class Broker(Contents):
         self._perform("delete_topics", names)
 
     def _records(
-        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
+        self, topic: str, partition: int | None, isolation: str | None, since: Bookmark | None
     ) -> list[Record]:
         if topic in self.provided_topics.expected and topic not in self.topics():
             return []

@@ -42,7 +42,7 @@ from kbroker.server.call import Call
 from kbroker.server.handlers.topics import handle_create_topics, handle_delete_topics
 from kbroker.storage.files.disk import RealDisk
 from kbroker.testing.isolation import Bookmark, first_offset
-from kbroker.testing.messages import CALL_SECONDS_MAX, Page
+from kbroker.testing.messages import CALL_SECONDS_MAX, Hidden, Page
 from kbroker.testing.text import NOT_RUNNING
 from kbroker.turn import Turn
 
@@ -71,6 +71,7 @@ DIRECT = frozenset(
         "create_user",
         "delete_topics",
         "ends",
+        "hidden",
         "records",
         "topics",
     }
@@ -300,6 +301,19 @@ class BrokerThread:
         """Return the offsets at which `records` would stop now. They are 0 for the partitions that it would skip."""
         decided = level_of(isolation) == READ_COMMITTED
         found: Bookmark = self.call(lambda node: _ends(node, topic, partition, decided=decided))
+        return found
+
+    def hidden(self, topic: str, partition: int | None, since: Bookmark | None) -> list[Hidden]:
+        """Return the partitions in which an open transaction hides records after the bookmark."""
+
+        def find(node: Node) -> list[Hidden]:
+            return [
+                (there.tp.partition, there.last_stable_offset, end)
+                for there, first, end in _readable(node, topic, partition, since, decided=False)
+                if max(first, there.last_stable_offset) < end
+            ]
+
+        found: list[Hidden] = self.call(find)
         return found
 
     def apply(self, paths: list[str], registry_url: str | None, environment: dict[str, str]) -> None:

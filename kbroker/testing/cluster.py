@@ -410,7 +410,7 @@ class Cluster(Contents):
         return list(self._perform("topics", self.controller()))
 
     def _records(
-        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
+        self, topic: str, partition: int | None, isolation: str | None, since: Bookmark | None
     ) -> list[Record]:
         if any(map(_has_topics, self._views([topic]))):
             self._await_leaders(topic, partition, exists=True)

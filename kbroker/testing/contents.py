@@ -315,23 +315,27 @@ class Contents(Waits):
         topic: str,
         partition: int | None = None,
         *,
-        isolation: str = "read_uncommitted",
+        isolation: str | None = None,
         decode: bool = False,
     ) -> list[Record]:
-        """Return all records of a topic that are visible to consumers now, ordered by partition and offset.
+        """Return the records that a topic has now, ordered by partition and offset.
 
-        With `kbroker_isolate`, records that were written before the test began are omitted.
+        By default, the records of aborted transactions are omitted. If an open transaction hides records, the method
+        waits up to three seconds for the transaction to end. With `kbroker_isolate`, records that were written before the
+        test began are omitted.
 
         Args:
             topic: The topic's name.
             partition: The only partition to read. By default, all partitions are read.
-            isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
+            isolation: With "read_committed", stop at the first open transaction instead of waiting. With
+                "read_uncommitted", also return the records of open and aborted transactions.
             decode: Whether to decode the keys and values that have a schema id, with the test's registry. They become
                 dicts or other JSON data, and all other keys and values remain bytes.
 
         Raises:
             KeyError: If the topic or partition does not exist. The `kafka_topic` fixture's topic counts as empty until
                 the first write creates it.
+            TimeoutError: If `isolation` is not set, and an open transaction still hides records after the wait.
             ValueError: If `isolation` is neither "read_uncommitted" nor "read_committed", or a value cannot be decoded.
             RuntimeError: If `decode` is set, but no schema registry is running.
         """

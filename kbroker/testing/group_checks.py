@@ -16,6 +16,7 @@ first. A fetch that is younger than the assignment, even though its age was meas
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Awaitable, Iterable
 from contextlib import suppress
 from math import inf
@@ -40,6 +41,7 @@ from kbroker.server.recent_uses import NAME_CHARS_MAX
 from kbroker.testing.operations import Leaders, Operations
 from kbroker.testing.text import CLIENT_ID
 from kbroker.testing.waiting import WAIT_FIRST
+from kbroker.testing.written_topics import written_besides
 
 # An explanation examines at most this many groups, beginning with those that have members. It shows fewer.
 EXAMINED_MAX, SHOWN_MAX = 200, 10
@@ -345,6 +347,43 @@ class GroupChecks:
         wrong = "The group is `None`" if group is None else f"There is no group {group!r}"
         meant = " or ".join(map(repr, names[:SHOWN_MAX]))
         return [f"{wrong}, but a group reads {topic!r}. Did you mean {meant}?"] if names else []
+
+    async def describe_writes(self, topic: str, source: str | None, age_seconds: float) -> list[str]:
+        """Return a line for each other topic that was written in the last `age_seconds`, which says who has consumed it.
+
+        `source` is the topic to which `produce` last wrote. It comes first, whatever its records' timestamps are.
+        """
+        written = await written_besides(self._client, topic, age_seconds)
+        if source not in (None, topic) and source in await self._operations.topics():
+            written = [source, *(name for name in written if name != source)]
+        if not written:
+            return []
+        members: dict[str, list[str]] = defaultdict(list)
+        former: dict[str, list[str]] = defaultdict(list)
+        for found in await self._survey(with_empty=True):
+            group = found.group.group_id
+            for name in found.topics():
+                members[name].append(group)
+            for name in {name for name, _, _ in await self._operations.committed(group)}:
+                former[name].append(group)
+        # The groups of earlier tests still have offsets, so they count only if no member reads the topic.
+        lines = [
+            f"{name!r}{' (by `produce`)' * (name == source)}: "
+            f"{await self._who_consumed(name, members[name] or former[name])}"
+            for name in written[:SHOWN_MAX]
+        ]
+        return lines + [f"and {len(written) - SHOWN_MAX} more"] * (len(written) > SHOWN_MAX)
+
+    async def _who_consumed(self, topic: str, groups: list[str]) -> str:
+        states = []
+        for group in sorted(groups)[:SHOWN_MAX]:
+            why, _ = await self.why_not_consumed(group, topic, [])
+            states.append(
+                f"not consumed by group {group!r}, which has not committed all records"
+                if why
+                else f"consumed by group {group!r}"
+            )
+        return "; ".join(states) or "no group reads it"
 
     async def explain(
         self, topic: str, produced: tuple[str, int, int] | None, any_topic: bool

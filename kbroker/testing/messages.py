@@ -44,6 +44,8 @@ Stored = tuple[
     int, list[tuple[int, int]]
 ]  # the result of an append: the partition, and each offset and timestamp
 Page = tuple[int, list[Record]]  # a partition, and some of its records
+# A partition in which an open transaction hides records, with its last stable offset and its end offset.
+Hidden = tuple[int, int, int]
 
 
 class View(TypedDict):

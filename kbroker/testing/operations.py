@@ -26,11 +26,12 @@ from kbroker.protocol.record import Record
 from kbroker.protocol.records import RecordBatch, decode_records
 from kbroker.testing.client import Client
 from kbroker.testing.isolation import Bookmark, first_offset
-from kbroker.testing.messages import CALL_SECONDS_MAX, NOW, Page, Stored
+from kbroker.testing.messages import CALL_SECONDS_MAX, NOW, Hidden, Page, Stored
 
 FETCH_BYTES = 1 << 20
 REMOTE_SECONDS_MAX = CALL_SECONDS_MAX  # the longest wait for tiered records
 PEEK_BYTES = 16 << 10  # the fetch size of `has_records`, which runs at every check and needs only one record
+HIDDEN_SHOWN_MAX = 3  # the number of partitions for which a message names the open transaction
 
 Leaders = dict[int, int]  # the broker id of each partition's leader in one topic, or -1
 
@@ -124,6 +125,30 @@ class Operations:
             first = max(starts[index], first_offset(since, topic_id, index))
             async for page in self._pages(topic, index, first, ends[index], level, FETCH_BYTES):
                 yield index, page
+
+    async def hidden(self, topic: str, partition: int | None, since: Bookmark | None) -> list[Hidden]:
+        """Return the partitions in which an open transaction hides records after the bookmark."""
+        topic_id, leaders = await self.locate(topic, partition)
+        # The ends are read first, so that a record that arrives between the two requests does not seem hidden.
+        ends = await self.offsets(topic, leaders, LATEST)
+        stable = await self.offsets(topic, leaders, LATEST, READ_COMMITTED)
+        return [
+            (index, stable[index], ends[index])
+            for index in leaders
+            if max(first_offset(since, topic_id, index), stable[index]) < ends[index]
+        ]
+
+    async def describe_hidden(self, topic: str, hidden: list[Hidden]) -> str:
+        """Return a sentence for each of the first partitions in `hidden`, which names the open transaction."""
+        from kbroker.client.monitoring.open_transactions import Hold, holds
+
+        shown = hidden[:HIDDEN_SHOWN_MAX]
+        found = await holds(self.client, {(topic, index): end for index, _, end in shown})
+        return " ".join(
+            f"Partition {index} of {topic!r} has records from offset {stable} on that are hidden by "
+            f"{found.get((topic, index), Hold(stable, None)).name}."
+            for index, stable, _ in shown
+        )
 
     async def has_records(self, topic: str, index: int, offset: int, end: int) -> bool:
         """Return whether a read_committed consumer gets a record from `offset` up to `end`."""

@@ -24,7 +24,7 @@ class Host(Protocol):
 
     def topics(self) -> list[str]: ...
 
-    def records(self, topic: str) -> list[Record]: ...
+    def records(self, topic: str, *, isolation: str) -> list[Record]: ...
 
 
 class ProvidedTopics:
@@ -49,5 +49,5 @@ class ProvidedTopics:
         self.expected.discard(name)
         if name in self._names:
             self._names.remove(name)
-            if name in host.topics() and not host.records(name):
+            if name in host.topics() and not host.records(name, isolation="read_uncommitted"):
                 host.delete_topic(name)

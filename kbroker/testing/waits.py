@@ -1,11 +1,13 @@
 """`Waits`: the methods with which a test waits for records and for consumers, and their timeout messages.
 
 Every test imports this module, so the code that does the work is imported on first use: `waiting` has the polling loop,
-`record_count` tells when a topic is worth reading, and `group_checks` examines the groups.
+`record_count` tells when a topic is worth reading, `hidden_records` handles open transactions, and `group_checks`
+examines the groups.
 """
 
 from __future__ import annotations
 
+import posix
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -24,9 +26,19 @@ WAIT_SECONDS = 10.0
 GROUP_WAIT_SECONDS = 30.0
 # The timeout message of `wait_for_records` shows this many records, and this many bytes of each key and value.
 SHOWN_RECORDS, SHOWN_BYTES = 5, 60
+# The resolution of `posix.times`, plus the time that a call may take to reach the broker process.
+AGE_MARGIN_SECONDS = 0.02
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+_test_began = posix.times().elapsed  # outside pytest, the time of the import
+
+
+def note_test_start() -> None:
+    """Note that a test begins, so that timeout messages omit the topics that only earlier tests wrote."""
+    global _test_began
+    _test_began = posix.times().elapsed
 
 
 def _async_form(wait: Callable[P, T]) -> Callable[P, Coroutine[Any, Any, T]]:
@@ -68,8 +80,16 @@ class Waits(ABC):
         """Create the topic now if it is the `kafka_topic` fixture's, and does not exist yet."""
 
     def _records(
-        self, topic: str, partition: int | None, isolation: str, since: Bookmark | None
+        self, topic: str, partition: int | None, isolation: str | None, since: Bookmark | None
     ) -> list[Record]:
+        if isolation is None:
+            isolation = "read_committed"
+            if hidden := self._perform("hidden", topic, partition, since):
+                from kbroker.testing.hidden_records import wait_until_visible
+
+                find = partial(self._perform, "hidden", topic, partition, since)
+                describe = partial(self._perform, "describe_hidden", topic)
+                wait_until_visible(hidden, find, describe, self._pause_seconds_max)
         pages = self._perform("records", topic, partition, isolation, since)
         return [record for index, page in pages for record in in_partition(index, page)]
 
@@ -86,11 +106,11 @@ class Waits(ABC):
         count: int = 1,
         *,
         partition: int | None = None,
-        isolation: str = "read_uncommitted",
+        isolation: str | None = None,
         timeout: float = WAIT_SECONDS,
         decode: bool = False,
     ) -> list[Record]:
-        """Wait until a topic has at least `count` records, and return all of its records, as `records` does.
+        """Wait until a topic has at least `count` committed records, and return all of its committed records.
 
         This method blocks. In an async test, await `wait_for_records_async`, so that other tasks can still produce.
 
@@ -98,19 +118,21 @@ class Waits(ABC):
             topic: The topic's name. The topic does not have to exist yet.
             count: The minimum number of records.
             partition: The only partition to read. By default, all partitions are read.
-            isolation: With "read_committed", skip aborted transactions and stop at the first open transaction.
+            isolation: By default, aborted transactions are skipped, and reading stops at the first open transaction.
+                With "read_uncommitted", the records of both count too.
             timeout: The maximum time to wait, in seconds.
             decode: Whether to decode keys and values with the test's registry, as in `records`.
 
         Raises:
             TimeoutError: If there are too few records after `timeout`. The message shows the last records found, the
-                groups and the likely cause.
+                likely cause, the other topics that were written, and the groups.
             ValueError: If `count`, `isolation` or `timeout` is invalid.
         """
         from kbroker.testing.record_count import RecordCount
         from kbroker.testing.waiting import poll
 
         check_number("count", count)
+        isolation = "read_committed" if isolation is None else isolation
         since = self._isolation.bookmark_of(topic) if self._isolation else None
         records = RecordCount(partial(self._records, topic, partition, isolation), since, count)
         read_ends = partial(self._perform, "ends", topic, partition, isolation)
@@ -125,7 +147,25 @@ class Waits(ABC):
         waited = f"waited {timeout:g} s for {count} record{'s' * (count != 1)} in {place}: {seen}"
         if since and any(since[1]):
             waited += "\nkbroker_isolate hides the records that were written before this test began."
+        if isolation == "read_committed" and not records.missing:
+            with suppress(KeyError, KafkaError, OSError, RuntimeError):
+                waited += self._why_uncommitted(topic, partition, since)
         raise self._timed_out("wait_for_records", waited, topic)
+
+    def _why_uncommitted(self, topic: str, partition: int | None, since: Bookmark | None) -> str:
+        """Return a line of the timeout message if the topic has records that are not committed, or else ""."""
+        written = self._records(topic, partition, "read_uncommitted", since)
+        if hidden := self._perform("hidden", topic, partition, since):
+            return f"\nLikely cause: {self._perform('describe_hidden', topic, hidden)}"
+        committed = {
+            (each.partition, each.offset) for each in self._records(topic, partition, "read_committed", since)
+        }
+        if not (aborted := sum((each.partition, each.offset) not in committed for each in written)):
+            return ""
+        return (
+            f"\nLikely cause: Aborted transactions wrote {aborted} record{'s' * (aborted != 1)} to {topic!r}. To "
+            'count aborted records too, pass `isolation="read_uncommitted"`.'
+        )
 
     def wait_for_consumer(
         self, group: str | None, topic: str, *, members: int = 1, timeout: float = GROUP_WAIT_SECONDS
@@ -206,8 +246,21 @@ class Waits(ABC):
             )
             causes.insert(0, f"{blocked} Use `await broker.{method}_async(...)`.")
         lines = [waited, *(f"Likely cause: {cause}" for cause in causes)]
+        if method == "wait_for_records":
+            lines += self._other_writes(topic, produced[0] if produced else None)
         lines += ["Groups:", *(f"  {line}" for line in groups)] if groups else [f"No group reads {topic!r}."]
         return TimeoutError("\n".join(lines))
+
+    def _other_writes(self, topic: str, source: str | None) -> list[str]:
+        """Return the lines of a timeout message that list the other topics that were written during the test."""
+        age_seconds = posix.times().elapsed - _test_began + AGE_MARGIN_SECONDS
+        try:
+            written = self._check("describe_writes", topic, source, age_seconds)
+        except (KeyError, KafkaError, OSError, RuntimeError) as error:
+            return [f"The other topics could not be examined: {error}"]
+        if not written:
+            return ["No other topic has records with a timestamp since the test began."]
+        return ["Other topics written since the test began:", *(f"  {line}" for line in written)]
 
 
 def _current_test() -> str:

@@ -39,9 +39,9 @@ def restored(backup, tmp_path):
     )
 
 
-def offsets(broker, partition=0, **options):
+def offsets(broker, partition=0, isolation="read_uncommitted"):
     """Return the offsets of the records, which must be those that their values name."""
-    records = broker.records("t", partition, **options)
+    records = broker.records("t", partition, isolation=isolation)
     assert [each.offset for each in records] == [int(each.value) for each in records]
     return [each.offset for each in records]
 

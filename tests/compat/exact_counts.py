@@ -119,7 +119,9 @@ class ExactCounts:
                 instance.until("words that are not counted to the end", lagging, [])
             if self._exactly:
                 assert {word: list(range(1, count + 1)) for word, count in written.items()} == counts()
-            return written.total(), len(broker.records(self._counts)) - written.total()
+            return written.total(), len(
+                broker.records(self._counts, isolation="read_uncommitted")
+            ) - written.total()
 
     async def _committed(self) -> dict[tuple[str, int], int]:
         addresses = [Address(*address_of(each)) for each in self._servers.split(",")]

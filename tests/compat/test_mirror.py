@@ -112,7 +112,10 @@ def test_three_secured_brokers_are_copied_with_the_least_rights_while_their_lead
     mirror("promote")
 
     with ExternalBroker(old.bootstrap_servers) as source:
-        assert (source.records("t"), committed(source, "t")) == (new.records("t"), committed(new, "t"))
+        assert (source.records("t", isolation="read_uncommitted"), committed(source, "t")) == (
+            new.records("t", isolation="read_uncommitted"),
+            committed(new, "t"),
+        )
         assert {} != source.committed_offsets("billing") == new.committed_offsets("billing")
 
 

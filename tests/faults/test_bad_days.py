@@ -228,7 +228,9 @@ def test_a_stuck_group_passes_a_bad_record_and_an_open_transaction(filed_cluster
     for order in orders[:6]:
         earlier.produce("orders", order, partition=0, timestamp=now_ms - 300_000)
     earlier.commit_transaction(WAIT_SECONDS)
-    eventually(lambda: cluster.records("orders"), "the marker is written at offset 6")
+    eventually(
+        lambda: cluster.records("orders", isolation="read_committed"), "the marker is written at offset 6"
+    )
     cluster.produce("orders", "not an order", *orders[8:], partition=0, timestamp=now_ms - 300_000)
     producer = Producer(options | {"transactional.id": "payments-1"})
     producer.init_transactions(WAIT_SECONDS)

@@ -296,7 +296,7 @@ class Run:
         def keys():
             self.old.produce(topic.name, "filler", key="filler", partition=0)
             time.sleep(0.05)
-            return {each.key for each in self.old.records(topic.name)}
+            return {each.key for each in self.old.records(topic.name, isolation="read_uncommitted")}
 
         topic = self.caught_up("brief")
         self.mirrors.kill()
@@ -325,7 +325,9 @@ class Run:
             assert name in self.deleted, "a first promotion that needs a choice"
             result = self.mirrors("promote", "--topic", name, *KEEP_OTHERS, code=None)
         if result.exit_code == 0:
-            assert self.old.records(name) == self.new.records(name), "a promotion with other records"
+            assert self.old.records(name, isolation="read_uncommitted") == self.new.records(
+                name, isolation="read_uncommitted"
+            ), "a promotion with other records"
             assert committed(self.old, name) == committed(self.new, name), "a promotion with other records"
             theirs, ours = self.offsets(self.old), self.offsets(self.new)
             if is_repeated:  # a rewind also leaves a group at the start where the source has no offset

@@ -51,7 +51,10 @@ def test_a_cut_over_brings_records_transactions_configs_and_groups_at_their_offs
 
     assert "open for writing: t\n" == mirror("promote").stdout
 
-    assert (old.records("t"), ["b", "c", "yes"]) == (new.records("t"), values(new))
+    assert (old.records("t", isolation="read_uncommitted"), ["b", "c", "yes"]) == (
+        new.records("t", isolation="read_uncommitted"),
+        values(new),
+    )
     with consumer(new, "billing") as client:
         [at] = client.committed([TopicPartition("t", 0)], LIMIT_S)
     assert (2, "note", None) == (at.offset, at.metadata, at.leader_epoch)
@@ -249,7 +252,9 @@ def test_partitions_that_crowd_each_other_out_of_a_fetch_all_arrive(old, new, mi
 
         mirror("follow", "--once", "--max-rate", 1)
 
-        assert old.records("t") == new.records("t")
+        assert old.records("t", isolation="read_uncommitted") == new.records(
+            "t", isolation="read_uncommitted"
+        )
 
 
 @pytest.mark.parametrize(

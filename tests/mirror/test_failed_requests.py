@@ -61,7 +61,7 @@ def opened(new):
 
 
 def records(broker, topics=TOPICS):
-    return [broker.records(each) for each in topics]
+    return [broker.records(each, isolation="read_uncommitted") for each in topics]
 
 
 def reported_as_open(done):

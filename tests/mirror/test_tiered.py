@@ -34,7 +34,7 @@ def test_a_copy_is_offloaded_while_it_follows_and_is_promoted_with_all_records(o
     run(old, "topic", "delete-records", "t", "--before", 1, "--partition", 0)
     await_offloaded(old)
     mirror.follow()
-    new.wait_for_records("t", 4, timeout=LIMIT_S)
+    new.wait_for_records("t", 4, isolation="read_uncommitted", timeout=LIMIT_S)
     await_offloaded(new)
     mirror.kill()
     run(old, "topic", "delete-records", "t", "--before", 2, "--partition", 0)
@@ -44,7 +44,10 @@ def test_a_copy_is_offloaded_while_it_follows_and_is_promoted_with_all_records(o
 
     assert "open for writing: t\n" == mirror("promote").stdout
 
-    assert (old.records("t"), ["c", "d", "yes", "late"]) == (new.records("t"), values(new))
+    assert (old.records("t", isolation="read_uncommitted"), ["c", "d", "yes", "late"]) == (
+        new.records("t", isolation="read_uncommitted"),
+        values(new),
+    )
 
 
 def test_an_untiered_copy_gets_the_archive_of_its_source_and_a_warning(old, new, mirror):

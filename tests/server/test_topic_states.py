@@ -56,8 +56,8 @@ def write(broker, records=None, **fields):
     return ErrorCode(ask(broker, request, 0).error_code)
 
 
-def offsets(broker, topic="t", **options):
-    return [each.offset for each in broker.records(topic, **options)]
+def offsets(broker, topic="t", isolation="read_uncommitted"):
+    return [each.offset for each in broker.records(topic, isolation=isolation)]
 
 
 FROM_TRASH = "0/trash-" + "1" * 32

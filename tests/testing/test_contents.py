@@ -10,7 +10,17 @@ from itertools import count
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from kbroker.testing import Broker, Cluster, ErrorCode, ExternalBroker, FaultyBroker, KafkaError, Record
+from kbroker.testing import (
+    Broker,
+    Cluster,
+    ErrorCode,
+    ExternalBroker,
+    FaultyBroker,
+    KafkaError,
+    Record,
+    hidden_records,
+    waiting,
+)
 from tests.released import share
 from tests.released.wire import Wire
 from tests.support.broker_certificates import BrokerCertificates
@@ -128,10 +138,104 @@ def test_a_wait_outlasts_a_missing_topic_and_an_open_transaction(broker, name):
 
     writer = threading.Thread(target=transact)
     writer.start()
-    found = broker.wait_for_records(name, isolation="read_committed", timeout=LIMIT_S)
+    found = broker.wait_for_records(name, timeout=LIMIT_S)
     writer.join(LIMIT_S)
 
     assert [b"committed"] == [record.value for record in found]
+
+
+def begun(broker, transactional_id, topic, value, partition=0, producer=None):
+    """Return a producer whose open transaction has one record."""
+    if producer is None:
+        producer = Producer(
+            {"bootstrap.servers": broker.bootstrap_servers, "transactional.id": transactional_id}
+        )
+        producer.list_topics(topic, LIMIT_S)
+        producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    producer.produce(topic, value, partition=partition)
+    assert 0 == producer.flush(LIMIT_S)
+    return producer
+
+
+def values(records):
+    return [record.value for record in records]
+
+
+def test_an_open_transaction_is_named_and_its_records_are_omitted_once_it_is_aborted(each, name, monkeypatch):
+    each.create_topic(name, 2)
+    each.produce(name, "plain", partition=0)
+    each.produce(name, "before", partition=1)
+    producer = begun(each, f"{name}-writer", name, b"never", partition=1)
+    each.produce(name, "behind", partition=1)
+    cause = (
+        f"Partition 1 of '{name}' has records from offset 1 on .* the open transaction of '{name}-writer'."
+    )
+    monkeypatch.setattr(hidden_records, "TRANSACTION_WAIT_SECONDS", 0)
+
+    with pytest.raises(TimeoutError, match=f"^{cause} .* call `wait_for_records`"):
+        each.records(name)
+    with pytest.raises(TimeoutError, match=f"Likely cause: {cause}"):
+        each.wait_for_records(name, 3, timeout=0)
+    assert [b"plain"] == values(each.records(name, 0))
+    assert [b"plain", b"before"] == values(each.records(name, isolation="read_committed"))
+    assert [b"plain", b"before"] == values(each.wait_for_records(name, 2))
+
+    producer.abort_transaction(LIMIT_S)
+
+    monkeypatch.setattr(hidden_records, "TRANSACTION_WAIT_SECONDS", LIMIT_S)
+    assert [b"plain", b"before", b"behind"] == values(each.records(name))
+    with pytest.raises(TimeoutError, match=f"Likely cause: Aborted transactions wrote 1 record to '{name}'"):
+        each.wait_for_records(name, 4, timeout=0)
+    with pytest.raises(TimeoutError, match=r"(?s)^(?!.*Aborted)"):
+        each.wait_for_records(name, 2, partition=0, timeout=0)
+    assert b"never" in values(each.wait_for_records(name, 4, isolation="read_uncommitted"))
+    assert b"never" in values(each.records(name, isolation="read_uncommitted"))
+
+
+def test_records_waits_for_a_commit_but_not_for_the_next_transaction(broker, name, monkeypatch):
+    def poll(look, _, pause_max):
+        assert not look()
+        producer.commit_transaction(LIMIT_S)
+        begun(broker, name, name, b"later", producer=producer)
+        producer.produce(name, b"later", partition=1)
+        producer.flush(LIMIT_S)
+        return waiting.poll(look, LIMIT_S, pause_max)
+
+    broker.create_topic(name, 2)
+    producer = begun(broker, name, name, b"first")
+    monkeypatch.setattr(hidden_records, "poll", poll)
+
+    assert [b"first"] == values(broker.records(name))
+    producer.abort_transaction(LIMIT_S)
+
+
+@pytest.mark.parametrize("is_external", [False, True])
+def test_a_transaction_of_an_earlier_test_matters_only_if_it_hides_new_records(
+    broker, name, is_external, monkeypatch
+):
+    monkeypatch.setattr(hidden_records, "TRANSACTION_WAIT_SECONDS", 0)
+    producer = begun(broker, name, broker.create_topic(name), b"left open")
+    with ExternalBroker(broker.bootstrap_servers) as external:
+        asked = external if is_external else broker
+        monkeypatch.setattr(asked, "_isolation", None)
+        asked._isolate([name]).begin_test()
+        assert [] == asked.records(name)
+
+        asked.produce(name, "new")
+        with pytest.raises(TimeoutError, match=f"the open transaction of '{name}'"):
+            asked.records(name)
+    producer.abort_transaction(LIMIT_S)
+
+
+def test_a_provided_topic_with_only_aborted_records_is_not_replaced(broker, name):
+    broker.provided_topics.provide(broker, name)
+    begun(broker, name, name, b"aborted").abort_transaction(LIMIT_S)
+
+    with pytest.raises(KafkaError) as refused:
+        broker.create_topic(name)
+
+    assert ErrorCode.TOPIC_ALREADY_EXISTS == refused.value.code
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
@@ -540,6 +541,53 @@ def test_a_timeout_says_that_nobody_reads_the_produced_record(broker, connect, n
     broker.produce(name, "one")
 
     assert f"Likely cause: No consumer has joined a group on '{name}'" in why(broker.wait_for_records, "out")
+
+
+@on("broker", "cluster", "external")
+def test_a_timeout_says_whether_the_input_was_consumed_and_which_other_topics_were_written(each, name):
+    orders, invoice, invoices, old = (f"{name}.{part}" for part in ("orders", "invoice", "invoices", "old"))
+    each.produce(old, "from an earlier test", timestamp=time.time_ns() // 1_000_000 - 600_000)
+    each.create_topic(invoice, 2)
+    each.produce(invoice, "misplaced", partition=1)
+    each.produce(invoices, "one")
+    each.produce(orders, "one", "two", timestamp=7)
+    each.commit_offsets(name, orders, 1)
+    each.commit_offsets(f"{name}-done", orders, 2)
+
+    message = why(each.wait_for_records, invoices, 2)
+
+    assert [
+        f"  '{orders}' (by `produce`): not consumed by group '{name}', which has not committed all records; "
+        f"consumed by group '{name}-done'",
+        f"  '{invoice}': no group reads it",
+    ] == message.partition("Other topics written since the test began:\n")[2].splitlines()[:2]
+    assert (False, False) == (old in message, f"  '{invoices}'" in message)
+
+
+def test_a_timeout_ignores_the_former_readers_of_a_topic_that_has_a_reader(broker, connect, name):
+    broker.produce(name, "one")
+    broker.commit_offsets(f"{name}-former", name)
+    raw_groups.join(connect(), name, assignment(name))
+
+    line = f"'{name}' (by `produce`): not consumed by group '{name}', which has not committed all records\n"
+    assert line in why(broker.wait_for_records, "out")
+
+
+def test_a_timeout_lists_a_limited_number_of_topics_and_none_of_an_earlier_test(tmp_path):
+    tests = (
+        "import time, pytest\n"
+        "def test_many(kafka_broker):\n"
+        "    for number in range(12):\n"
+        "        kafka_broker.produce(f't{number}', 'one')\n"
+        "    with pytest.raises(TimeoutError, match='reads it\\n  and 2 more'):\n"
+        "        kafka_broker.wait_for_records('out', timeout=0)\n"
+        "    time.sleep(1)\n"
+        "def test_none(kafka_broker):\n"
+        "    with pytest.raises(TimeoutError, match='No other topic has records'):\n"
+        "        kafka_broker.wait_for_records('out', timeout=0)\n"
+    )
+
+    assert "2 passed" in run(tmp_path, tests)
 
 
 def test_a_timeout_lists_the_groups_on_the_topic_first(broker, connect, name):

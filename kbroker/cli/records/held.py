@@ -16,7 +16,7 @@ def held_text(cluster: Cluster, held: Mapping[PartitionKey, Hold]) -> str:
     """Return a message that names each transaction with the offsets at which it stopped the reading, and what to do."""
     held_back: dict[str, list[str]] = defaultdict(list)
     for tp, hold in sorted(held.items()):
-        held_back[_name(hold)].append(f"{name_of(tp)} from offset {hold.offset}")
+        held_back[hold.name].append(f"{name_of(tp)} from offset {hold.offset}")
     causes = some([f"{name} holds back {some(where)}" for name, where in held_back.items()])
     if any(each.transaction and each.transaction.status is Status.HANGING for each in held.values()):
         finding = cluster.commands.line("transaction find-hanging")
@@ -27,14 +27,3 @@ def held_text(cluster: Cluster, held: Mapping[PartitionKey, Hold]) -> str:
         f"some records were not read, because {causes}. {advice}. To read open and aborted transactions too, pass "
         "--isolation read_uncommitted"
     )
-
-
-def _name(hold: Hold) -> str:
-    found = hold.transaction
-    if found is None:
-        return "an open transaction"
-    state = "hanging" if found.status is Status.HANGING else "open"
-    owner = (
-        f"producer {found.producer_id}" if found.transactional_id is None else repr(found.transactional_id)
-    )
-    return f"the {state} transaction of {owner}"

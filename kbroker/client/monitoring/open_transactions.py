@@ -69,6 +69,20 @@ class Hold(NamedTuple):
     offset: int
     transaction: OpenTransaction | None
 
+    @property
+    def name(self) -> str:
+        """The words for the blocking transaction in a message."""
+        found = self.transaction
+        if found is None:
+            return "an open transaction"
+        state = "hanging" if found.status is Status.HANGING else "open"
+        owner = (
+            f"producer {found.producer_id}"
+            if found.transactional_id is None
+            else repr(found.transactional_id)
+        )
+        return f"the {state} transaction of {owner}"
+
 
 async def producers_of(
     cluster: Cluster, tps: Sequence[PartitionKey], *, broker: int | None = None

@@ -79,9 +79,9 @@ def restore(cli, backup):
     return lambda *words, **expected: cli("backup", "restore", URL, "--topic", "t", *words, **expected)
 
 
-def offsets(broker, partition=0, topic="t", **options):
+def offsets(broker, partition=0, topic="t", isolation="read_uncommitted"):
     """Return the offsets of the records, which must be those that their values name."""
-    records = broker.records(topic, partition, **options)
+    records = broker.records(topic, partition, isolation=isolation)
     assert [each.offset for each in records] == [int(each.value) for each in records]
     return [each.offset for each in records]
 

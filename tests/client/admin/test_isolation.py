@@ -42,7 +42,7 @@ def broker() -> Iterator[Broker]:
     with Broker() as running:
         running.create_topic(TOPIC)
         running.call(write)
-        eventually(lambda: len(running.records(TOPIC)), equals=len(ALL))
+        eventually(lambda: len(running.records(TOPIC, isolation="read_uncommitted")), equals=len(ALL))
         yield running
 
 
@@ -105,7 +105,9 @@ def test_records_of_a_fixture_are_those_of_the_isolation_level(broker: Broker, o
     with ExternalBroker(broker.bootstrap_servers) as external:
         asked = external if outside else broker
 
-        assert [value.encode() for value in ALL] == [each.value for each in asked.records(TOPIC)]
+        assert [value.encode() for value in ALL] == [
+            each.value for each in asked.records(TOPIC, isolation="read_uncommitted")
+        ]
         assert [0, 2, 6] == [each.offset for each in asked.records(TOPIC, isolation="read_committed")]
         with pytest.raises(
             ValueError, match="isolation must be read_uncommitted or read_committed, not 'committed'"

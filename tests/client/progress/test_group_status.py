@@ -198,7 +198,7 @@ async def test_an_open_transaction_blocks_a_group_until_it_is_aborted(broker, ra
 async def test_a_marker_as_the_only_unread_offset_is_never_behind(broker, raw, name, look):
     broker.create_topic(name)
     in_transaction(broker, name, ago(300)).commit_transaction(LIMIT_S)
-    eventually(lambda: broker.records(name), "the marker is written")
+    eventually(lambda: broker.records(name, isolation="read_committed"), "the marker is written")
     join(raw, name).commit(name, 1)
 
     assert {None, "ok"} >= set(await statuses(look, 0, 60, 120, budget=NO_READS))
@@ -261,7 +261,7 @@ async def test_deleted_unread_offsets_are_lost_whether_or_not_records_remain(bro
 async def test_a_deleted_marker_is_no_loss_but_cannot_be_told_from_a_record(broker, raw, name, look):
     broker.create_topic(name)
     in_transaction(broker, name, ago(300)).commit_transaction(LIMIT_S)
-    eventually(lambda: broker.records(name), "the marker is written")
+    eventually(lambda: broker.records(name, isolation="read_committed"), "the marker is written")
     join(raw, name).commit(name, 1)
     await delete_before(broker, name, 2)
 
