@@ -27,8 +27,8 @@ from kbroker.storage.trash.folder import FOLDER as TRASH_FOLDER
 
 logger = logs.get_logger("node")
 
-# A partition's folder, under its own name or renamed, for example to `orders-0.ID-trash`.
-_PARTITION = re.compile(r".+-\d+(\.[0-9a-f]{32}-[a-z]+)?")
+# A partition's folder, under its own name or renamed, for example to `orders-0.ID-delete` or `orders-0.ID.OFFSETS-trash`.
+_PARTITION = re.compile(r".+-\d+(\.[0-9a-f]{32}[.\d]*-[a-z]+)?")
 _DATA = frozenset({CLUSTER_FOLDER, TRASH_FOLDER, replica_markers.FOLDER, *JOURNAL_FILES})
 # Opening a FIFO would block, and a broker that runs as root must not follow a link that the data's owner has created.
 _OPEN_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK

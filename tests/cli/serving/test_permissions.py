@@ -24,6 +24,7 @@ def written(tmp_path_factory):
         for topic in "orders", "secret.prices", "deleted":
             broker.produce(topic, "secret")
         broker.delete_topic("deleted")
+    shutil.copytree(data / "orders-0", data / f"on-its-way-0.{'0' * 32}.0.0.1.1.1.74-trash")
     for name in "flush-journal.0", "flush-journal.1":
         (data / name).write_text("secret")
     return data
