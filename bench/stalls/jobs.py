@@ -10,7 +10,7 @@ from bench.stalls.groups import WITHOUT_MEMBER_ID, consumer_heartbeat, join, joi
 from bench.stalls.partitions import fetch_of
 from bench.stalls.stage import Stage, commit, production, scenes, until
 from bench.stalls.transactions import CLIENTS_ADD, addition, ongoing, start_producers
-from kbroker.protocol.messages import groups, topics, transactions, trash, trash_offsets
+from kbroker.protocol.messages import changes, groups, topics, transactions, trash, trash_offsets
 from kbroker.protocol.record import Record
 from kbroker.protocol.records import build_batch
 
@@ -203,6 +203,7 @@ def topic_changes(stage: Stage) -> None:
             stage.ask(request)
             until("the folders are gone", lambda: not any(map(is_renamed, stage.broker.data.iterdir())))
     trashed(stage)
+    stage.measure("a full list", changes.DescribeChangesRequest())
 
 
 def is_renamed(folder: Path) -> bool:

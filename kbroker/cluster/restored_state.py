@@ -11,7 +11,7 @@ from kbroker.cluster.backup import BackupProgress
 from kbroker.cluster.entities import Broker
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.cluster.placement import place
-from kbroker.cluster.snapshot import Row, Snapshot
+from kbroker.cluster.snapshot import ChangeList, Row, Snapshot
 from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.config import Settings
 from kbroker.config.options import ResourceType
@@ -45,7 +45,7 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
     The backup progress and secret configs are removed, and the topic defaults are added. Per-broker configs can contain
     private keys and are never restored, so only the fact that they existed is kept. Offline losses are removed
     too, because the restore point has the last backup of those partitions. The trash's list is removed, because a
-    restored cluster has none of its files.
+    restored cluster has none of its files. The list of changes is removed, because it would enlarge every restore point.
 
     A topic whose own restore is unfinished is omitted, unless it is tiered. Such a tiered topic stays marked as
     unfinished, so that a restore from this restore point skips it.
@@ -57,7 +57,7 @@ def for_point(saved: Snapshot, settings: Settings) -> Snapshot:
         for kind, name, values in saved.configs
     ]
     saved = replace(saved, backup=BackupProgress(), point_ends=[], recovered_point=None, offline_losses=[])
-    saved = replace(saved, trashed=[], purged_records=[])
+    saved = replace(saved, trashed=[], purged_records=[], changes=ChangeList())
     return replace(saved, configs=configs, topic_defaults=topic_defaults(settings))
 
 
@@ -79,8 +79,7 @@ def _without_topics(saved: Snapshot, names: set[str]) -> Snapshot:
 
 
 def _public(broker: str, values: dict[str, str], settings: Settings) -> dict[str, str]:
-    rows = {} if broker else {name: settings.option(name) for name in values}
-    return {name: values[name] for name, row in rows.items() if row is not None and not row.sensitive}
+    return {} if broker else {name: value for name, value in values.items() if settings.is_public(name)}
 
 
 def topic_defaults(settings: Settings) -> dict[str, str]:

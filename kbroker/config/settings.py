@@ -172,6 +172,11 @@ class Settings(BrokerOptions):
         """Return the declaration of a broker option, even one that has no effect, or None if the name is unknown."""
         return _row_of(name)
 
+    def is_public(self, name: str) -> bool:
+        """Return whether a broker option's value may be logged or backed up, because it is known and not sensitive."""
+        row = self.option(name)
+        return row is not None and not row.sensitive
+
     def found(self, name: str, row: Option) -> Any:
         """Return the typed value of the option `name`, which `row` declares. `name` may have a listener prefix."""
         if name == "broker.id":

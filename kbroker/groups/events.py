@@ -275,12 +275,17 @@ class Commit(NamedTuple):
     permit: Permit | None = None
     # True from OffsetCommit v9, where the client understands STALE_MEMBER_EPOCH.
     knows_member_epochs: bool = True
+    # Whether one of kbroker's own tools sends the commit, without being a member.
+    is_by_tool: bool = False
 
 
 class CommitResult(NamedTuple):
     """The response to a `Commit`, with one error code for all partitions."""
 
     error: ErrorCode
+    # Only for a reset: the offset that each of the commit's offsets has replaced, or -1.
+    replaced: list[int] | None = None
+    had_members: bool = False  # only for a reset
 
 
 class DeleteOffsets(NamedTuple):

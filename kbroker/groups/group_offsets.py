@@ -34,9 +34,10 @@ _COMMITTED = CommitResult(ErrorCode.NONE)
 class PendingCommit:
     """An OffsetCommit whose records are not committed yet, with the callback for its response."""
 
-    __slots__ = ("_owner", "_to", "offsets", "permit")
+    __slots__ = ("_owner", "_result", "_to", "offsets", "permit")
 
-    def __init__(self, owner: GroupOffsets, commit: Commit) -> None:
+    def __init__(self, owner: GroupOffsets, commit: Commit, result: CommitResult) -> None:
+        self._result = result
         self._owner = owner
         self._to = commit.to
         self.offsets = commit.offsets
@@ -44,12 +45,17 @@ class PendingCommit:
 
     def committed(self) -> None:
         """Store the offsets in memory, now that their records are committed."""
+        if (replaced := self._result.replaced) is not None:
+            before = self._owner.committed
+            replaced += [
+                resume_offset(before.get(topic, at), new.topic_id) for topic, at, new in self.offsets
+            ]
         self._owner.store(self)
 
     def ended(self, error: ErrorCode) -> None:
         """Respond to the client, after `committed` or with the error of the write."""
         if not error:
-            return reply(self._to, _COMMITTED)
+            return reply(self._to, self._result)
         # After a timeout, the commit stays pending, because its records may still be committed.
         if error != ErrorCode.REQUEST_TIMED_OUT:
             self._owner.discard(self)
@@ -206,13 +212,20 @@ class GroupOffsets:
 
     # -- Committing offsets
 
-    def commit(self, commit: Commit, check: Callable[[Commit], ErrorCode]) -> None:
+    def commit(
+        self, commit: Commit, check: Callable[[Commit], ErrorCode], *, had_members: bool = False
+    ) -> None:
         """Write offsets to the log, and respond once they are committed.
+
+        A commit from outside the group looks the same whether it comes from an operator or from a consumer that assigns
+        its partitions itself. It counts as a reset if the group `had_members`, or if one of kbroker's tools sends it.
 
         A very large commit is encoded in steps, during which the group may change. `check` therefore validates it again
         before the write, so that a member of an old generation cannot overwrite the next generation's offsets.
         """
-        pending = PendingCommit(self, commit)
+        is_reset = had_members or commit.is_by_tool
+        result = CommitResult(ErrorCode.NONE, [], had_members) if is_reset else _COMMITTED
+        pending = PendingCommit(self, commit, result)
         if self._pending is None:
             self._pending = {}
         self._pending[pending] = None

@@ -148,6 +148,7 @@ class Shutdown:
         self._connections.pause_all()
         await waiting.handlers_finished(self._services)
         self._services.transactions.save()
+        self._services.notes.stop()
         # Leave before the last flush, because a follower's logs keep growing until the broker has left.
         return await self._membership.leave(self._services)
 

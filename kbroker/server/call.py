@@ -9,6 +9,7 @@ from kbroker.security.acls import OPERATIONS_OF, Operation, Resource
 from kbroker.server.recent_uses import GROUP, MEMBERS_MAX, NAME_CHARS_MAX, RecentUses
 
 if TYPE_CHECKING:
+    from kbroker.cluster.changes.entries import Entry
     from kbroker.replication.append_waiters import Appended
     from kbroker.replication.partition import Partition
 
@@ -117,7 +118,7 @@ class Access(Protocol):
 
     def operations(self, resource: Resource, name: str) -> int: ...
 
-    def changed(self, kind: str, name: str | None, code: int, details: object) -> None: ...
+    def changed(self, kind: str, name: str | None, code: int, details: object, values: object) -> None: ...
 
     def is_first_change(self, key: object) -> bool: ...
 
@@ -125,7 +126,7 @@ class Access(Protocol):
 class Call:
     """One request's context: version, client and connection."""
 
-    __slots__ = ("_caller", "_pause", "access", "connection", "trace", "version")
+    __slots__ = ("_caller", "_entries", "_pause", "access", "connection", "trace", "version")
 
     def __init__(
         self, version: int, caller: Caller, connection: Pausable | None = None, access: Access | None = None
@@ -138,6 +139,8 @@ class Call:
         # The request's trace, or None if it is not traced.
         self.trace: RequestTrace | None = None
         self._pause: Pause | None = None
+        # The request's changes with their old values, or None unless the audit log wants them.
+        self._entries: list[Entry] | None = None
 
     def pause(self, times: int = DECODED_TIMES) -> Pause:
         """Stop reading from the connection until the handler ends.
@@ -226,10 +229,20 @@ class Call:
         possible = OPERATIONS_OF[resource]
         return possible if self.access is None else possible & self.access.operations(resource, name)
 
-    def changed(self, kind: str, name: str | None, code: int, details: object) -> None:
+    def changed(self, kind: str, name: str | None, code: int, details: object, values: object = None) -> None:
         """Write the outcome of an administrative change to the audit log, if there is one."""
         if self.access is not None:
-            self.access.changed(kind, name, code, details)
+            self.access.changed(kind, name, code, details, values)
+
+    def begin_audit(self) -> list[Entry]:
+        """Return the list to which `keep_for_audit` adds from now on."""
+        self._entries = []
+        return self._entries
+
+    def keep_for_audit(self, entries: list[Entry]) -> None:
+        """Keep the old and new values of changes for the audit lines that are written when the request ends."""
+        if self._entries is not None:
+            self._entries += entries
 
     def is_first_change(self, key: object) -> bool:
         """Return whether this connection changes the resource `key` through this API for the first time.
@@ -247,6 +260,11 @@ class Call:
     def principal(self) -> str:
         """The authenticated principal, or "User:ANONYMOUS" if the client did not authenticate."""
         return self._caller.principal
+
+    @property
+    def ip(self) -> str:
+        """The client's address."""
+        return self._caller.ip
 
     @property
     def client_host(self) -> str:

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from kbroker.server.fetch_sessions import FetchSessions
     from kbroker.server.large_requests import Driver
     from kbroker.server.metadata_cache import MetadataCache
+    from kbroker.server.notes import Notes
     from kbroker.server.producer_ids import ProducerIds
     from kbroker.server.quotas.limits import Quotas
     from kbroker.server.readers import Readers
@@ -79,6 +80,7 @@ class Services:
     background: BackgroundWorker
     decompression: DecompressionQueue
     driver: Driver
+    notes: Notes
     # Submits a command to the metadata log. The result is available once the command is durable and applied.
     propose: Callable[[Any], Awaited[Any]]
     # The open client connections.

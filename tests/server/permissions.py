@@ -297,6 +297,7 @@ _OF_TOPICS = [
         lists=_topic,
     ),
     Row(27551, "ALTER CLUSTER, READ TOPIC", lambda _, at: trash.ReadTrashRequest(topic_id=at.id), "topic"),
+    Row(27560, "DESCRIBE CLUSTER, DESCRIBE_CONFIGS CLUSTER", lambda *_: CLASSES[27560]()),
     Row(
         27552,
         "DELETE TOPIC",

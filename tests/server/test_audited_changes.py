@@ -4,10 +4,10 @@ from types import SimpleNamespace as Fields
 
 import pytest
 
-from kbroker.config import ResourceType
+from kbroker.config import ResourceType, Settings
 from kbroker.errors import ErrorCode
 from kbroker.server.apis import APIS, OWN_APIS
-from kbroker.server.authorization.changes import CHANGES
+from kbroker.server.authorization.changes import lines_of
 from tests.support.acls import allow, creating
 
 FAILED = ErrorCode.INVALID_REQUEST
@@ -28,14 +28,22 @@ def result(code=0, **fields):
     return Fields(error_code=code, **fields)
 
 
+OPTIONS = {
+    "unknown": "[hidden]",
+    "listener.name.ssl.ssl.key.password": "[hidden]",
+    "log.retention.ms": "value",
+}
+
+
 def configs_of(kind, name):
-    return Fields(resource_type=kind, resource_name=name, configs=[Fields(name="option", value="value")])
+    options = [Fields(name=option, value="value") for option in OPTIONS]
+    return Fields(resource_type=kind, resource_name=name, configs=options)
 
 
 CONFIGS = (
     Fields(resources=[configs_of(ResourceType.BROKER, ""), configs_of(ResourceType.TOPIC, "t")]),
     Fields(responses=[result(), result()]),
-    [("BROKER", "", 0, {"set": {"option": "[hidden]"}}), ("TOPIC", "t", 0, {"set": {"option": "value"}})],
+    [("BROKER", "", 0, {"set": OPTIONS}), ("TOPIC", "t", 0, {"set": dict.fromkeys(OPTIONS, "value")})],
 )
 VOTER = Fields(voter_id=3), result(), [("BROKER", "3", 0, None)]
 # For each API key: a request, its response, and the changes.
@@ -46,7 +54,7 @@ CASES = {
         [("TOPIC", "t", 0, {"partition": 1, "producer_id": 7, "marker": "abort"})],
     ),
     30: (
-        CREATING,
+        Fields(creations=CREATING.creations),
         Fields(results=[result(FAILED), result()]),
         [("ACL", "a", FAILED, None), ("ACL", "b", 0, ACLS[1].in_words())],
     ),
@@ -107,5 +115,6 @@ def test_every_audited_api_that_needs_a_permission_on_the_cluster_has_a_case():
 @pytest.mark.parametrize("key", CASES)
 def test_each_change_is_listed_with_its_own_result_and_without_secrets(key):
     request, response, expected = CASES[key]
+    keyed = Fields(API_KEY=key, **vars(request or Fields()))
 
-    assert expected == list(CHANGES[key](request, response))
+    assert expected == list(lines_of(Settings.load({}), keyed, response))

@@ -97,7 +97,8 @@ async def test_many_groups_are_deleted_slice_by_slice(house, groups):
 
     response = await house.ask(handle_delete_groups, request, version=2)
 
-    assert DELETION_ITEMS * 3 + 1 == len(groups.asked)
+    # Each group's offsets are read too, for the list of changes.
+    assert DELETION_ITEMS * 3 + 1 == len(groups.asked) - len(MANY)
     assert MANY == [each.group_id for each in response.results]
     assert ErrorCode.NON_EMPTY_GROUP == response.results[1].error_code
 

@@ -43,16 +43,20 @@ REMEMBERED_SECONDS = 600
 
 # Writes an audit line with an outcome and details. REQUEST_TIMED_OUT stands for a change that may have been made.
 Audit = Callable[[ErrorCode, object], None]
+# Receives the topic, the partition, and the old and new offset of each partition in which the reset was written.
+OnWritten = Callable[[list[tuple[str, int, int, int]]], None]
 
 
 class RunningReset:
     """A group's latest reset. The `HostedGroup` calls `advance` after each event, and reports fetches and commits."""
 
-    def __init__(self, hosted: HostedGroup, reset_id: bytes, verdict: Verdict, audit: Audit) -> None:
+    def __init__(
+        self, hosted: HostedGroup, reset_id: bytes, verdict: Verdict, audit: Audit, on_written: OnWritten
+    ) -> None:
         self.id = reset_id
         self.state = ResetState.REVOKING
         self.reason = ""
-        self._hosted, self._audit = hosted, audit
+        self._hosted, self._audit, self._on_written = hosted, audit, on_written
         self._context = context = hosted.shard.context
         self._topics = topics = context.env.topics
         self.outcomes = Outcomes(verdict.partitions, lambda: holdings(hosted.group, topics))
@@ -205,6 +209,7 @@ class RunningReset:
             self._audit(code, None)
         else:
             self._context.queue.add(self._audit_lines(code, "written", self._moves([])))
+            self._on_written([(*tp, old, new) for tp, old, new in self._moves([])])
 
     def _after(self, seconds: float, call: Callable[[], None]) -> Timer:
         clock = self._context.clock

@@ -1,16 +1,21 @@
 """List what an administrative request has changed, from the request and its response, for the audit log.
 
-Each function lists the logged fields explicitly. Credentials and the values of broker configs are never logged.
+Each function lists the logged fields explicitly. Credentials and the values of sensitive broker configs are never logged.
+A line's old and new values come from the same entries as the list of changes, but without that list's limits.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 from uuid import UUID
 
+from kbroker.cluster.changes.effects import MECHANISMS
+from kbroker.cluster.changes.entries import NO_PARTITION, Entry, text_of
+from kbroker.config import Settings
 from kbroker.config.options import ResourceType
+from kbroker.cooperative import Work
 from kbroker.errors import ErrorCode
 from kbroker.model import uuid_text
 from kbroker.protocol.messages import (
@@ -24,6 +29,7 @@ from kbroker.protocol.messages import (
     transactions,
     voters,
 )
+from kbroker.protocol.messages.changes import HIDDEN, Subject
 from kbroker.security.acl_messages import acl_of, filter_of
 
 # Each change is a tuple of resource type, resource name, error code and details.
@@ -31,8 +37,49 @@ Changes = Iterator[tuple[str, str | None, int, object]]
 
 _CONFIG_OPERATIONS = {0: "set", 1: "delete", 2: "append", 3: "subtract"}
 _CONFIG_RESOURCES: dict[int, str] = {each: each.name for each in ResourceType}
-_MECHANISMS = {1: "SCRAM-SHA-256", 2: "SCRAM-SHA-512"}
 _CHECKED = (ErrorCode.NONE, ErrorCode.REQUEST_TIMED_OUT)
+
+
+def lines_of(settings: Settings, request: Any, response: Any) -> Changes:
+    """List the changes of a request."""
+    list_changes = CHANGES[request.API_KEY]
+    for kind, name, code, details in list_changes(request, response):
+        is_broker_config = list_changes is _alter_configs and kind == ResourceType.BROKER.name
+        yield kind, name, code, _without_secrets(settings, details) if is_broker_config else details
+
+
+def _without_secrets(settings: Settings, by_operation: Any) -> object:
+    return {
+        operation: {name: value if settings.is_public(name) else HIDDEN for name, value in configs.items()}
+        for operation, configs in by_operation.items()
+    }
+
+
+class ValueIndex:
+    """The old and new values of a request's entries, by the audit line that shows them.
+
+    A line is about a resource, and may be only about one of its topics, partitions or SCRAM mechanisms.
+    """
+
+    def __init__(self) -> None:
+        self._by_line: defaultdict[tuple[object, ...], list[object]] = defaultdict(list)
+
+    def add(self, entry: Entry) -> Work[None]:
+        """Add the values of an entry."""
+        resource_name = _entity_name(entry.entity) if entry.subject == Subject.QUOTA else entry.name
+        resource = entry.subject.upper().replace("-", "_"), resource_name
+        for kind, name, partition, old, new in entry.values:
+            at = None if partition == NO_PARTITION else partition
+            value = {"kind": kind, "name": name, "partition": at, "old": text_of(old), "new": text_of(new)}
+            for part in {(None, None), (name or None, None), (name or None, at)}:
+                self._by_line[*resource, *part].append(value)
+            yield 1
+
+    def of_line(self, kind: str, name: str | None, details: object) -> list[object] | None:
+        """Return the values for the line with these fields, or None if there are none."""
+        part = details if isinstance(details, dict) else {}
+        inner = next(iter(part.values()), None) if kind == "USER" else part.get("topic")
+        return self._by_line.get((kind, name, inner, part.get("partition")))
 
 
 def _create_topics(request: topics.CreateTopicsRequest, response: topics.CreateTopicsResponse) -> Changes:
@@ -69,9 +116,7 @@ def _alter_configs(request: Any, response: Any) -> Changes:
         details: dict[str, dict[str, str | None]] = defaultdict(dict)
         for each in asked.configs if result.error_code in _CHECKED else ():
             operation = _CONFIG_OPERATIONS.get(getattr(each, "config_operation", 0), "unknown")
-            details[operation][each.name] = (
-                "[hidden]" if asked.resource_type == ResourceType.BROKER else each.value
-            )
+            details[operation][each.name] = each.value
         yield (
             _CONFIG_RESOURCES.get(asked.resource_type, "UNKNOWN"),
             asked.resource_name,
@@ -161,10 +206,11 @@ def _alter_quotas(
 
 
 def _entity(parts: list[quotas.EntityData]) -> str:
-    names = {each.entity_type: each.entity_name for each in parts}
-    return ",".join(
-        f"{kind}={'<default>' if name is None else repr(name)}" for kind, name in sorted(names.items())
-    )
+    return _entity_name(sorted({each.entity_type: each.entity_name for each in parts}.items()))
+
+
+def _entity_name(entity: Iterable[tuple[str, str | None]]) -> str:
+    return ",".join(f"{kind}={'<default>' if name is None else repr(name)}" for kind, name in entity)
 
 
 def _alter_users(
@@ -172,9 +218,9 @@ def _alter_users(
 ) -> Changes:
     codes = {each.user: each.error_code for each in response.results}
     for removed in request.deletions:
-        yield "USER", removed.name, codes[removed.name], {"delete": _MECHANISMS.get(removed.mechanism)}
+        yield "USER", removed.name, codes[removed.name], {"delete": MECHANISMS.get(removed.mechanism)}
     for new in request.upsertions:
-        yield "USER", new.name, codes[new.name], {"set": _MECHANISMS.get(new.mechanism)}
+        yield "USER", new.name, codes[new.name], {"set": MECHANISMS.get(new.mechanism)}
 
 
 def _update_features(

@@ -10,7 +10,7 @@ from kbroker.observe import stderr
 from kbroker.protocol.error_places import refusal_of
 from kbroker.protocol.wire import Message
 from kbroker.security.acls import CLUSTER_NAME, Resource
-from kbroker.server.authorization.changes import CHANGES
+from kbroker.server.authorization.changes import ValueIndex, lines_of
 from kbroker.server.call import Call
 from kbroker.server.large_requests import response_of
 from kbroker.server.needs import Needs, audit_log_full, denial
@@ -63,7 +63,7 @@ def _audited(handler: Handler) -> Handler:
             return handler(services, call, request)
         if not stderr.has_room():
             return _when_auditable(handler, services, call, request)
-        return _audit(call, request, handler(services, call, request))
+        return _audit(handler, services, call, request)
 
     return handle
 
@@ -75,13 +75,17 @@ def _when_auditable(handler: Handler, services: Any, call: Call, request: Messag
         if services.clock.monotonic() >= end:
             return (yield from refusal_of(request, call.version, audit_log_full(services.node_id)))
         yield sleep(services.clock, AUDIT_POLL_SECONDS)
-    return (yield from _audit(call, request, handler(services, call, request)))
+    return (yield from _audit(handler, services, call, request))
 
 
-def _audit(call: Call, request: Message, returned: Any) -> Steps[Any]:
-    """Write the audit lines of a request before its response is sent."""
-    response = yield from response_of(returned)
-    for change in CHANGES[request.API_KEY](request, response):
-        call.changed(*change)
+def _audit(handler: Handler, services: Any, call: Call, request: Message) -> Steps[Any]:
+    """Run `handler`, and write the audit lines of its request before the response is sent."""
+    entries = call.begin_audit()
+    response = yield from response_of(handler(services, call, request))
+    values = ValueIndex()
+    for entry in entries:
+        yield from values.add(entry)
+    for kind, name, code, details in lines_of(services.settings, request, response):
+        call.changed(kind, name, code, details, values.of_line(kind, name, details))
         yield 1
     return response

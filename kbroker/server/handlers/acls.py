@@ -98,7 +98,7 @@ def handle_create_acls(
         yield 1
     failure = yield from _allow_networks(services, valid)
     if valid and failure is None:
-        failure = yield from outcome_of(services, AlterAcls(added=valid))
+        failure = yield from outcome_of(services, call, AlterAcls(added=valid))
     response = CreateAclsResponse()
     for index, error in enumerate(errors):
         code, message = _code_and_message(error or failure, index)
@@ -137,7 +137,7 @@ def handle_delete_acls(
     else:
         outcomes = yield from _choose(list(services.cluster.state.acls), request)
     removed = [acl for each in outcomes if isinstance(each, list) for acl in each]
-    failure = (yield from outcome_of(services, AlterAcls(removed=removed))) if removed else None
+    failure = (yield from outcome_of(services, call, AlterAcls(removed=removed))) if removed else None
     response = DeleteAclsResponse()
     for index, each in enumerate(outcomes):
         code, message = _code_and_message(each if isinstance(each, KafkaError) else failure, index)

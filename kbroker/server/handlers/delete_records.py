@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
+from kbroker.cluster.changes.entries import Entry, Value
 from kbroker.cluster.names import INTERNAL_TOPICS
 from kbroker.cooperative import Awaited, Steps
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.changes import Action, Kind, Subject
 from kbroker.protocol.messages.topics import (
     DeleteRecordsPartition,
     DeleteRecordsPartitionResult,
@@ -18,10 +21,14 @@ from kbroker.replication import record_deletion
 from kbroker.replication.partition import Partition
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.noting import note
 from kbroker.server.handlers.readable_end import WhenReadable, is_behind
 from kbroker.server.large_requests import each_partition
 from kbroker.server.needs import denial
 from kbroker.server.services import Services
+
+# Kafka Streams deletes the records of these topics as soon as it has processed them, which is no administrative change.
+REPARTITION_SUFFIX = "-repartition"
 
 
 def handle_delete_records(
@@ -47,6 +54,13 @@ def handle_delete_records(
     yield from ended
     if isinstance(ended.value, BaseException):
         raise ended.value
+    for topic, values in deletion.moved_starts.items():
+        entry = Entry(Subject.TOPIC, topic, Action.DELETE_RECORDS, values)
+        if topic.endswith(REPARTITION_SUFFIX):
+            call.keep_for_audit([entry])
+        else:
+            note(services, call, entry)
+        yield len(values)
     return ended.value
 
 
@@ -57,6 +71,7 @@ class _PendingDeletion:
         self._timeout_ms = timeout_ms
         self.response = DeleteRecordsResponse()
         self._to = to
+        self.moved_starts: dict[str, list[Value]] = {}  # the old and new log start offsets, by topic
         # The number of unfinished partitions, plus one until the handler has started all of them.
         self._left = 1
 
@@ -72,10 +87,18 @@ class _PendingDeletion:
             result.error_code = error.code if error is not None else ErrorCode.NONE
             self.partition_done()
 
+        def deleted(partition: Partition, old: int, low_watermark: int, error: KafkaError | None) -> None:
+            # The records are gone even if the request has failed to get the followers' confirmation.
+            if partition.start > old:
+                value = Kind.LOG_START, "", asked.partition_index, old, partition.start
+                self.moved_starts.setdefault(topic, []).append(value)
+            done(low_watermark, error)
+
         def delete() -> None:
             try:
+                partition = _partition_to_cut(services, topic, asked)
                 record_deletion.delete_records(
-                    _partition_to_cut(services, topic, asked), asked.offset, done, self._timeout_ms
+                    partition, asked.offset, partial(deleted, partition, partition.start), self._timeout_ms
                 )
             except KafkaError as error:
                 done(-1, error)

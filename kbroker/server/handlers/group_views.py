@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from typing import TYPE_CHECKING
 
 from kbroker.cooperative import Awaited, Steps, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
@@ -25,6 +26,9 @@ from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.shared import OPERATIONS_NOT_ASKED, named_too_often
 from kbroker.server.services import Services
+
+if TYPE_CHECKING:
+    from kbroker.cluster.changes.entries import Value
 
 # From this version on, DescribeGroups returns GROUP_ID_NOT_FOUND for an unknown group. Earlier versions only report the
 # state Dead.
@@ -143,17 +147,28 @@ def _is_share_group(services: Services, group_id: str) -> bool:
 
 def _delete_some(services: Services, call: Call, names: list[str]) -> Steps[dict[str, ErrorCode]]:
     """Delete groups, and return an error code for each. No member can join a share group while it is being deleted."""
+    from kbroker.server.handlers import noting
+
     errors: dict[str, ErrorCode] = {}
+    offsets: dict[str, list[Value]] = {}
+    for name in names:
+        found = yield from services.groups.fetching(name, None)
+        offsets[name] = noting.offset_values((*tp, old.offset, -1) for tp, old in found.offsets.items())
+        yield len(found.offsets)
     with ExitStack() as changing:
         for name in [name for name in names if _is_share_group(services, name)]:
             from kbroker.server.handlers.share_offsets import delete_all_states
 
             changing.enter_context(services.shares.changing(name))
-            if error := (yield from delete_all_states(services, call, name)):
+            if error := (yield from delete_all_states(services, call, name, offsets[name])):
                 errors[name] = error
         if len(errors) == len(names):
             return errors
         ended: Awaited[dict[str, ErrorCode]] = Awaited()
         services.groups.delete([name for name in names if name not in errors], ended)
         yield from ended
+    for name, error in ended.value.items():
+        if not error:
+            noting.note_deleted_group(services, call, name, offsets[name])
+            yield len(offsets[name])
     return errors | ended.value

@@ -14,6 +14,8 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import BrokerId
 from kbroker.observe import logs
 from kbroker.protocol.messages.configs import DescribeConfigsResourceResult, IncrementalAlterableConfig
+from kbroker.server.call import Call
+from kbroker.server.services import Services
 
 
 class LevelChange(NamedTuple):
@@ -21,10 +23,17 @@ class LevelChange(NamedTuple):
 
     levels: Mapping[str, str | None]
 
-    def apply(self) -> None:
-        """Set the levels."""
+    def apply(self, services: Services, call: Call) -> None:
+        """Set the levels, and record the change."""
+        from kbroker.cluster.changes.entries import differences
+        from kbroker.protocol.messages.changes import Action, Kind, Subject
+        from kbroker.server.handlers.noting import note_values
+
+        before = logs.levels()
         for name, level in self.levels.items():
             logs.set_level(name, level)
+        values = [each for each in differences(Kind.CONFIG, before, logs.levels()) if each[1] in self.levels]
+        note_values(services, call, Subject.BROKER_LOGGER, str(services.node_id), Action.ALTER, values)
 
 
 def logger_rows(keys: frozenset[str]) -> Iterator[DescribeConfigsResourceResult]:

@@ -46,7 +46,7 @@ def handle_accept_loss(
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic {min(unknown)}.")
         lost = {each.topic_id: state.topics_by_id[each.topic_id].name for each in state.lost_partitions()}
         accepted = {id: name for id, name in lost.items() if name in named or not named}
-        if accepted and (error := (yield from outcome_of(services, AcceptLoss(list(accepted))))):
+        if accepted and (error := (yield from outcome_of(services, call, AcceptLoss(list(accepted))))):
             raise error
     except KafkaError as error:
         return AcceptLossResponse(error_code=error.code, error_message=reason(error))

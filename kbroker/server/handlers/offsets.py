@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
 from kbroker.cluster.state import ClusterState, Topic
@@ -10,6 +9,7 @@ from kbroker.cooperative import Awaited, Steps, Work, is_large
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.net.responses import Slot
+from kbroker.protocol.messages import OWN_SOFTWARE
 from kbroker.protocol.messages.offsets import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -86,6 +86,7 @@ class _CommitBuilder:
         "_offsets",
         "_partition_responses",
         "_request",
+        "_response",
         "_services",
         "_topic",
         "_topic_responses",
@@ -101,6 +102,7 @@ class _CommitBuilder:
         if request.retention_time_ms != KEPT_AS_USUAL:
             self._expire_ms = min(self._now_ms + request.retention_time_ms, INT64_MAX)
         self._topic_responses: list[OffsetCommitResponseTopic] = []
+        self._response: OffsetCommitResponse = _response_of(self._topic_responses)
         # The results of the existing, authorized partitions. A group-level error is copied to each of them.
         self._known: list[OffsetCommitResponsePartition] = []
         self._offsets: list[tuple[str, int, Offset]] = []
@@ -139,11 +141,11 @@ class _CommitBuilder:
 
     def submit(self) -> OffsetCommitResponse | Slot:
         """Pass the offsets to the group. Return the response, or a `Slot` that is filled when the group responds."""
-        request, version, response = self._request, self._call.version, _response_of(self._topic_responses)
+        request, version = self._request, self._call.version
         if not self._known:
-            return response
+            return self._response
         self._call.note_group(request.group_id)
-        to = PendingResponse(partial(_commit_response, response, self._known), version)
+        to = PendingResponse(self._respond, version)
         commit = Commit(
             to,
             request.generation_id_or_member_epoch,
@@ -152,9 +154,29 @@ class _CommitBuilder:
             tuple(self._offsets),
             None,
             version >= MEMBER_EPOCHS_FROM,
+            request.generation_id_or_member_epoch < 0 and self._call.software_name == OWN_SOFTWARE,
         )
         self._services.groups.commit(request.group_id, commit)
         return to.outcome()
+
+    def _respond(self, committed: CommitResult, version: int) -> OffsetCommitResponse:
+        error = committed.error
+        if error is not ErrorCode.NONE:
+            if error is ErrorCode.GROUP_ID_NOT_FOUND and version < GROUP_NOT_FOUND_FROM:
+                error = ErrorCode.ILLEGAL_GENERATION
+            for partition_response in self._known:
+                partition_response.error_code = error
+        elif committed.replaced is not None:
+            self._note_reset(committed.replaced, had_members=committed.had_members)
+        return self._response
+
+    def _note_reset(self, replaced: list[int], *, had_members: bool) -> None:
+        from kbroker.server.handlers import noting
+
+        pairs = zip(self._offsets, replaced, strict=True)
+        moves = [(topic, at, old, new.offset) for (topic, at, new), old in pairs]
+        note = noting.note_reset if had_members else noting.note_first_offsets
+        note(self._services, self._call, self._request.group_id, moves)
 
 
 def _topic_of(state: ClusterState, version: int, asked: OffsetCommitRequestTopic) -> Topic | None:
@@ -174,21 +196,6 @@ def _why_refused(version: int, topic: Topic | None, allowed: bool) -> ErrorCode:
 def characters(text: str) -> int:
     """Return the length of `text` in UTF-16 code units, as Kafka counts it."""
     return len(text) if text.isascii() else len(text.encode("utf-16-le")) // 2
-
-
-def _commit_response(
-    response: OffsetCommitResponse,
-    known: list[OffsetCommitResponsePartition],
-    committed: CommitResult,
-    version: int,
-) -> OffsetCommitResponse:
-    error = committed.error
-    if error is not ErrorCode.NONE:
-        if error is ErrorCode.GROUP_ID_NOT_FOUND and version < GROUP_NOT_FOUND_FROM:
-            error = ErrorCode.ILLEGAL_GENERATION
-        for partition_response in known:
-            partition_response.error_code = error
-    return response
 
 
 def handle_offset_delete(
@@ -221,12 +228,26 @@ def handle_offset_delete(
                 partition_response.error_code = _why_refused(0, topic, allowed)
             yield 1
         yield 1
+    before = yield from services.groups.fetching(request.group_id, partitions)
     ended: Awaited[DeleteOffsetsResult] = Awaited()
     services.groups.delete_offsets(request.group_id, DeleteOffsets(ended, tuple(partitions)))
     yield from ended
     if ended.value.error is not ErrorCode.NONE:
         return OffsetDeleteResponse(error_code=ended.value.error)
-    for partition_response, error in zip(known, ended.value.partitions, strict=True):
+    deleted: dict[tuple[str, int], Offset] = {}
+    for partition_response, tp, error in zip(known, partitions, ended.value.partitions, strict=True):
         partition_response.error_code = error
+        if not error and tp in before.offsets:
+            deleted[tp] = before.offsets[tp]
         yield 1
+    _note_deletion(services, call, request.group_id, deleted)
     return response
+
+
+def _note_deletion(
+    services: Services, call: Call, group: str, deleted: dict[tuple[str, int], Offset]
+) -> None:
+    from kbroker.server.handlers import noting
+
+    moves = [(topic, at, old.offset, -1) for (topic, at), old in deleted.items()]
+    noting.note_deleted_offsets(services, call, group, noting.offset_values(moves))

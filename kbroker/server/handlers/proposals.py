@@ -1,14 +1,19 @@
 """Submit administrative commands to the metadata log, and turn its failures into errors for clients.
 
 NOT_CONTROLLER means that nothing was proposed, so clients retry. REQUEST_TIMED_OUT means that the outcome is unknown.
+
+An administrative command gets the request's `Origin` here, so that the list of changes records it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
-from kbroker.cluster.commands import Command
+from msgspec.structs import replace
+
+from kbroker.cluster.commands import Client, Command, Note, Origin
+from kbroker.cluster.parts.changes import Recorded
 from kbroker.cooperative import TIMED_OUT, Steps, result_or_error, weighed_slices, with_timeout
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import NO_BROKER
@@ -21,6 +26,9 @@ T = TypeVar("T")
 # The longest wait for the auto-creation of a topic. It is short because it delays later requests on the same connection,
 # which may not need the quorum.
 BRIEF_SECONDS = 2.0
+
+# Longer principals and client ids are cut in the list of changes.
+CLIENT_CHARS_MAX = 255
 
 _UNDECIDED = (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
 _NO_MAJORITY = "This broker cannot reach a majority of the cluster's voters. Nothing was changed. Try again."
@@ -49,10 +57,32 @@ def catch_up(services: Services) -> Steps[KafkaError | None]:
     return None if error is None else KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)
 
 
-def outcome_of(services: Services, command: object) -> Steps[Any]:
-    """Propose a command. Return its result, or the KafkaError that ended the wait."""
+def client_of(call: Call) -> Client:
+    """Return the sender of a request as the list of changes records it."""
+    return call.principal[:CLIENT_CHARS_MAX], call.ip, (call.client_id or "")[:CLIENT_CHARS_MAX]
+
+
+def _with_origin(services: Services, call: Call, command: Any, notes: Sequence[Note] = ()) -> Any:
+    if not hasattr(command, "origin"):
+        return command
+    return replace(command, origin=Origin(services.clock.wall_ms(), client_of(call), notes))
+
+
+def _own_result(call: Call, result: Any) -> Any:
+    """Return a command's own result, and keep its entries for the audit log."""
+    if not isinstance(result, Recorded):
+        return result
+    call.keep_for_audit(result.entries)
+    return result.result
+
+
+def outcome_of(services: Services, call: Call, command: object, notes: Sequence[Note] = ()) -> Steps[Any]:
+    """Propose a command for a request. Return its result, or the KafkaError that ended the wait.
+
+    `notes` are entries for the list of changes that cannot be derived from the command.
+    """
     try:
-        return (yield from services.propose(command))
+        return _own_result(call, (yield from services.propose(_with_origin(services, call, command, notes))))
     except KafkaError as error:
         # This broker is shutting down. Return a timeout instead, because no client retries BROKER_NOT_AVAILABLE.
         if error.code is ErrorCode.BROKER_NOT_AVAILABLE:
@@ -60,18 +90,19 @@ def outcome_of(services: Services, command: object) -> Steps[Any]:
         return error
 
 
-def proposed(services: Services, command: object, count: int) -> Steps[Sequence[Any]]:
+def proposed(services: Services, call: Call, command: object, count: int) -> Steps[Sequence[Any]]:
     """Propose a command with `count` items, and return a result for each. On failure, each result is the error."""
-    results: Sequence[Any] | KafkaError = yield from outcome_of(services, command)
+    results: Sequence[Any] | KafkaError = yield from outcome_of(services, call, command)
     return [results] * count if isinstance(results, KafkaError) else results
 
 
 def proposed_in_slices(
     services: Services,
+    call: Call,
     command_of: Callable[[list[T]], Command],
     items: Iterable[T],
     weight_of: Callable[[T], int] = lambda item: 1,
-    propose: Callable[[Services, Command, int], Steps[Sequence[Any]]] = proposed,
+    propose: Callable[[Services, Call, Command, int], Steps[Sequence[Any]]] = proposed,
 ) -> Steps[list[Any]]:
     """Propose independent changes in consecutive commands of limited size, and return the result of each change.
 
@@ -84,18 +115,22 @@ def proposed_in_slices(
         if results and isinstance(last := results[-1], KafkaError) and last.code in _UNDECIDED:
             results += [last] * len(some)
         else:
-            results += yield from propose(services, command_of(some), len(some))
+            results += yield from propose(services, call, command_of(some), len(some))
         yield sum(map(weight_of, some))
     return results
 
 
-def proposed_briefly(services: Services, command: Command, count: int) -> Steps[Sequence[Any]]:
+def proposed_briefly(services: Services, call: Call, command: Command, count: int) -> Steps[Sequence[Any]]:
     """Like `proposed`, but fail at once if there is no controller, and wait at most `BRIEF_SECONDS`."""
     if services.settings.cluster is None:
-        return (yield from proposed(services, command, count))
+        return (yield from proposed(services, call, command, count))
     if services.cluster.leader == NO_BROKER:
         return [KafkaError(ErrorCode.NOT_CONTROLLER, _NO_MAJORITY)] * count
-    proposal = result_or_error(services.cluster.propose, command)
+    proposal = result_or_error(services.cluster.propose, _with_origin(services, call, command))
     results = yield with_timeout(services.clock, BRIEF_SECONDS, proposal)
     is_unknown = results is TIMED_OUT or isinstance(results, BaseException)
-    return [KafkaError(ErrorCode.REQUEST_TIMED_OUT)] * count if is_unknown else results
+    return (
+        [KafkaError(ErrorCode.REQUEST_TIMED_OUT)] * count
+        if is_unknown
+        else cast(Sequence[Any], _own_result(call, results))
+    )

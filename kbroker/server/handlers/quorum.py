@@ -138,7 +138,7 @@ def handle_unregister_broker(
     voters = () if services.controller_host is None else services.controller_host.committed_voters
     loses_vote = broker in voters and services.settings.kbroker_cluster_voter_auto_enable
     if broker in services.cluster.state.brokers or not loses_vote:
-        error = error or (yield from outcome_of(services, UnregisterBroker(broker)))
+        error = error or (yield from outcome_of(services, call, UnregisterBroker(broker)))
     if error is None and loses_vote:
         error = yield from _await_vote(services, broker, len(voters), until)
     if error is not None:

@@ -145,7 +145,7 @@ def handle_alter_client_quotas(
             _refuse(entry_response, error)
         yield 1 + len(entry.ops)
     for some in () if request.validate_only else slices(changes):
-        refused = yield from outcome_of(services, AlterQuotas(some))
+        refused = yield from outcome_of(services, call, AlterQuotas(some))
         for change in () if refused is None else some:
             _refuse(entry_responses[change.entity], refused)
         yield len(some)

@@ -135,7 +135,7 @@ def _replace_starts(services: Services, call: Call, request: ReplaceOffsetsReque
                 if found.start_offset not in (each.expected_offset, each.offset):
                     raise _outdated(f"{each.topic}-{each.partition} is at {found.start_offset}")
         _check_copies(services, request.offsets)
-        response = yield from share_offsets.handle_alter_share_group_offsets(
+        response = yield from share_offsets.alter_starts(
             services, call, m.AlterShareGroupOffsetsRequest(group_id=group, topics=topics)
         )
     codes = [each.error_code for topic in response.responses for each in topic.partitions]

@@ -21,6 +21,7 @@ from kbroker.protocol.messages.own import (
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.noting import note_reset
 from kbroker.server.handlers.shared import shortened
 from kbroker.server.needs import audit_log_full, denial
 from kbroker.server.services import Services
@@ -105,7 +106,14 @@ def _respond(
         )
     if call.access is not None and not stderr.has_room():
         raise audit_log_full(services.node_id)
-    reset = RunningReset(hosted, request.reset_id, verdict, partial(call.changed, "GROUP", request.group_id))
+    group = request.group_id
+    reset = RunningReset(
+        hosted,
+        request.reset_id,
+        verdict,
+        partial(call.changed, "GROUP", group),
+        partial(note_reset, services, call, group),
+    )
     reset.start()
     yield len(request.offsets)
     return _status(reset)

@@ -101,7 +101,7 @@ def handle_alter_user_scram_credentials(
         yield 1
     if changes:
         command = AlterScramUsers(changes, services.random.getrandbits(256).to_bytes(32, "big"))
-        results = yield from proposed(services, command, len(changes))
+        results = yield from proposed(services, call, command, len(changes))
         outcomes.update(zip((change.user for change in changes), results, strict=True))
     return (yield from _altered(outcomes))
 

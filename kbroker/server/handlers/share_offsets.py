@@ -11,16 +11,19 @@ from collections.abc import Iterable
 from functools import partial
 
 from kbroker.cluster import features
+from kbroker.cluster.changes.entries import Value
 from kbroker.cooperative import Awaited, Steps, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.groups.kinds import SHARE
 from kbroker.groups.share.events import ChangePartitions, PartitionsChanged
 from kbroker.groups.share.listing import Listing
 from kbroker.groups.target import Assignment
+from kbroker.protocol.messages import changes
 from kbroker.protocol.messages import share_offsets as m
 from kbroker.security.acls import Resource
 from kbroker.server.call import Call
 from kbroker.server.handlers.levels import use_level
+from kbroker.server.handlers.noting import note_deleted_offsets, note_values, offset_values
 from kbroker.server.handlers.share_groups import share_group
 from kbroker.server.handlers.shared import named_too_often, shortened, shown_topics
 from kbroker.server.needs import denial
@@ -139,6 +142,16 @@ def handle_alter_share_group_offsets(
     delivered as if for the first time. As in Kafka, -1 leaves the choice to `share.auto.offset.reset`, and a lower value
     means the log start offset.
     """
+    moved: list[Value] = []
+    response = yield from alter_starts(services, call, request, moved)
+    note_values(services, call, changes.Subject.GROUP, request.group_id, changes.Action.RESET_OFFSETS, moved)
+    return response
+
+
+def alter_starts(
+    services: Services, call: Call, request: m.AlterShareGroupOffsetsRequest, moved: list[Value] | None = None
+) -> Steps[m.AlterShareGroupOffsetsResponse]:
+    """Set a group's start offsets, and append the old and new offsets to `moved`."""
     response = m.AlterShareGroupOffsetsResponse()
     resets: dict[ShareKey, StateRequest] = {}
     partition_responses: list[tuple[ShareKey, m.AlterShareGroupOffsetsResponsePartition]] = []
@@ -169,7 +182,7 @@ def handle_alter_share_group_offsets(
     try:
         with services.shares.changing(request.group_id):
             yield from _change(services, call, request.group_id, ChangePartitions(None, add, creates=True))
-            outcomes = yield from _ask_all(services, list(resets.values()))
+            outcomes = yield from _change_states(services, list(resets.values()), moved)
     except KafkaError as error:
         return m.AlterShareGroupOffsetsResponse(error_code=error.code, error_message=shortened(error.message))
     for key, partition_response in partition_responses:
@@ -195,15 +208,18 @@ def handle_delete_share_group_offsets(
             topic_response.topic_id = shape.id
         yield 1
     wanted = [topic_response for topic_response in response.responses if not topic_response.error_code]
+    deleted: list[Value] = []
     try:
         with services.shares.changing(request.group_id):
             errors = yield from _delete_states(
-                services, call, request.group_id, [each.topic_id for each in wanted]
+                services, call, request.group_id, [each.topic_id for each in wanted], deleted
             )
     except KafkaError as error:
         return m.DeleteShareGroupOffsetsResponse(
             error_code=error.code, error_message=shortened(error.message)
         )
+    finally:
+        note_deleted_offsets(services, call, request.group_id, deleted)
     for topic_response in wanted:
         topic_response.error_code = errors.get(topic_response.topic_id, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         if topic_response.topic_id not in errors:
@@ -211,23 +227,28 @@ def handle_delete_share_group_offsets(
     return response
 
 
-def delete_all_states(services: Services, call: Call, group_id: str) -> Steps[ErrorCode]:
-    """Delete the stored states of a share group that is to be deleted. Return the error that prevents it, or NONE."""
+def delete_all_states(
+    services: Services, call: Call, group_id: str, deleted: list[Value]
+) -> Steps[ErrorCode]:
+    """Delete the stored states of a share group that is to be deleted. Return the error that prevents it, or NONE.
+
+    The old start offsets are appended to `deleted`.
+    """
     try:
-        errors = yield from _delete_states(services, call, group_id, None)
+        errors = yield from _delete_states(services, call, group_id, None, deleted)
     except KafkaError as error:
         return error.code
     return max(errors.values(), default=ErrorCode.NONE)
 
 
 def _delete_states(
-    services: Services, call: Call, group_id: str, topic_ids: Iterable[bytes] | None
+    services: Services, call: Call, group_id: str, topic_ids: Iterable[bytes] | None, moved: list[Value]
 ) -> Steps[dict[bytes, ErrorCode]]:
     """Delete the share states of `topic_ids` (all if None). Return an error code per topic of the group."""
     listed = yield from _change(services, call, group_id, ChangePartitions(None))
     errors = {id: ErrorCode.NONE for id in (listed if topic_ids is None else topic_ids) if id in listed}
     keys = [ShareKey(group_id, topic_id, index) for topic_id in errors for index in sorted(listed[topic_id])]
-    outcomes = yield from _ask_all(services, [StateRequest(Action.DELETE, key) for key in keys])
+    outcomes = yield from _change_states(services, [StateRequest(Action.DELETE, key) for key in keys], moved)
     errors |= {key.topic_id: outcome.error for key, outcome in outcomes.items() if outcome.error}
     deleted = frozenset(topic_id for topic_id, error in errors.items() if not error)
     if deleted:
@@ -247,6 +268,28 @@ def _change(services: Services, call: Call, group_id: str, change: ChangePartiti
     if changed.value.error:
         raise KafkaError(changed.value.error, changed.value.message)
     return changed.value.partitions
+
+
+def _change_states(
+    services: Services, requests: list[StateRequest], moved: list[Value] | None
+) -> Steps[dict[ShareKey, StateResponse]]:
+    """Reset or delete states, and append the old and new start offsets to `moved`.
+
+    A state that cannot be read is not changed either, so that no change is missing from the list of changes.
+    """
+    if moved is None:
+        return (yield from _ask_all(services, requests))
+    olds = yield from _ask_all(services, [StateRequest(Action.READ, each.key) for each in requests])
+    readable = [each for each in requests if not olds[each.key].error]
+    outcomes = yield from _ask_all(services, readable)
+    for each in readable:
+        state, topic = olds[each.key].state, services.groups.env.topics.name_of(each.key.topic_id)
+        if topic and not outcomes[each.key].error:
+            new = each.start if each.action is Action.RESET else NO_START
+            move = topic, each.key.partition, state.start if state else NO_START, new
+            moved += offset_values([move], changes.Kind.SHARE_OFFSET)
+        yield 1
+    return olds | outcomes
 
 
 def _ask_all(services: Services, requests: list[StateRequest]) -> Steps[dict[ShareKey, StateResponse]]:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from kbroker.cluster.archive import Archive, PointEnd
+from kbroker.cluster.changes.entries import Entry
 from kbroker.cluster.state import Topic
 from kbroker.config.tiering import is_tiered
 from kbroker.cooperative import Steps, Work
 from kbroker.errors import KafkaError
 from kbroker.observe import logs
+from kbroker.protocol.messages.changes import Action, Subject
 from kbroker.protocol.messages.own import (
     DescribeTiersRequest,
     DescribeTiersResponse,
@@ -21,6 +23,7 @@ from kbroker.replication.partition import Partition
 from kbroker.replication.tier_status import TierStatus, tier_status
 from kbroker.security.acls import CLUSTER_NAME, Operation, Resource
 from kbroker.server.call import Call
+from kbroker.server.handlers.noting import note
 from kbroker.server.handlers.shared import reason
 from kbroker.server.services import Services
 
@@ -81,6 +84,8 @@ def handle_reuse_offsets(
         logs.get_logger("tiering").warning(
             "offsets may be given out again, by request", partitions=len(waiting)
         )
+        for topic in sorted({each.tp.topic for each in waiting}):
+            note(services, call, Entry(Subject.TOPIC, topic, Action.REUSE_OFFSETS))
     return response
 
 

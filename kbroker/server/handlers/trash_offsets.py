@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Any
 from uuid import UUID
 
 from kbroker.cluster import features
+from kbroker.cluster.changes.entries import Entry, encode
 from kbroker.cluster.commands import DeleteTopics, GroupPurge, TrashedTopic
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cluster.parts.group_purges import digest_of
 from kbroker.cluster.state import Topic
 from kbroker.cooperative import Steps, Work, wait
 from kbroker.errors import ErrorCode, KafkaError
+from kbroker.protocol.messages.changes import Action, Subject
 from kbroker.protocol.messages.trash_offsets import (
     DeletedTopicStatus,
     DescribeSavedOffsetsRequest,
@@ -161,17 +164,25 @@ def _purge(services: Services, call: Call, until: dict[str, int]) -> Steps[dict[
             latest[entry.group] = max(latest[entry.group], entry.deleted_ms)
         yield 1
 
+    names: dict[bytes, str] = {}
+
     def command(some: list[str]) -> DeleteTopics:
         purges = [
             GroupPurge(digest_of(each), min(until[each] or latest[each], latest[each])) for each in some
         ]
+        names.update((purge.digest, name) for purge, name in zip(purges, some, strict=True))
         return DeleteTopics([], purged_groups=purges)
 
-    def propose(services: Services, command: object, count: int) -> Steps[list[object]]:
-        return [(yield from outcome_of(services, command))] * count
+    def propose(services: Services, call: Call, command: Any, count: int) -> Steps[list[object]]:
+        # The command has only digests, so the entries must carry the group ids.
+        purged = (names[each.digest] for each in command.purged_groups)
+        notes = [
+            (services.clock.wall_ms(), encode(Entry(Subject.GROUP, each, Action.PURGE))) for each in purged
+        ]
+        return [(yield from outcome_of(services, call, command, notes))] * count
 
     errors = {}
-    results = yield from proposed_in_slices(services, command, until, propose=propose)
+    results = yield from proposed_in_slices(services, call, command, until, propose=propose)
     for group, result in zip(until, results, strict=True):
         errors[group] = result.code if isinstance(result, KafkaError) else ErrorCode.NONE
         call.changed("GROUP", group, errors[group], {"purged_from_trash": True})

@@ -5,6 +5,7 @@ from __future__ import annotations
 from kbroker.cooperative import Awaited, Steps, slices
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_EPOCH, TopicPartition
+from kbroker.protocol.messages.changes import Action, Kind, Subject
 from kbroker.protocol.messages.transactions import (
     WritableTxnMarker,
     WritableTxnMarkerPartitionResult,
@@ -15,6 +16,7 @@ from kbroker.protocol.messages.transactions import (
 )
 from kbroker.replication.transaction_rules import EndMarker
 from kbroker.server.call import Call
+from kbroker.server.handlers.noting import note_values
 from kbroker.server.services import Services
 
 # From this transaction.version on, a marker bumps the producer epoch.
@@ -46,9 +48,19 @@ def handle_write_txn_markers(
                     for index, error in zip(indexes, errors, strict=True)
                 ]
                 yield MARKER_ITEMS * len(indexes)
+            _note(services, call, asked, results)
             yield 1
         yield 1
     return response
+
+
+def _note(
+    services: Services, call: Call, asked: WritableTxnMarker, topic: WritableTxnMarkerTopicResult
+) -> None:
+    action = Action.COMMIT_TRANSACTION if asked.transaction_result else Action.ABORT_TRANSACTION
+    written = (each.partition_index for each in topic.partitions if not each.error_code)
+    values = ((Kind.PRODUCER, "", at, asked.producer_id, None) for at in written)
+    note_values(services, call, Subject.TOPIC, topic.name, action, values)
 
 
 def _write(

@@ -44,7 +44,7 @@ def handle_add_raft_voter(
         yield from _catch_up(services, request.cluster_id)
         _check_candidate(services, request.voter_id, UUID(bytes=request.voter_directory_id))
         seconds = min(request.timeout_ms / 1000, WAIT_SECONDS_MAX)
-        yield from _carry_out(services, WishVote(request.voter_id, votes=True), seconds)
+        yield from _carry_out(services, call, WishVote(request.voter_id, votes=True), seconds)
     except KafkaError as error:
         return AddRaftVoterResponse(error_code=error.code, error_message=reason(error))
     return AddRaftVoterResponse(error_message=None)
@@ -62,7 +62,7 @@ def handle_remove_raft_voter(
     try:
         yield from _catch_up(services, request.cluster_id)
         _check_voter(services, request.voter_id, UUID(bytes=request.voter_directory_id))
-        yield from _carry_out(services, WishVote(request.voter_id, votes=False), WAIT_SECONDS_MAX)
+        yield from _carry_out(services, call, WishVote(request.voter_id, votes=False), WAIT_SECONDS_MAX)
     except KafkaError as error:
         return RemoveRaftVoterResponse(error_code=error.code, error_message=reason(error))
     return RemoveRaftVoterResponse(error_message=None)
@@ -124,10 +124,10 @@ def _check_voter(services: Services, id: int, directory: UUID) -> None:
     unregistering.check_majority(state, voters, [id], is_automatic=is_automatic)
 
 
-def _carry_out(services: Services, wish: WishVote, seconds: float) -> Steps[None]:
+def _carry_out(services: Services, call: Call, wish: WishVote, seconds: float) -> Steps[None]:
     """Record in the metadata log whether a broker should be a voter, and wait up to `seconds` for the voters to match."""
     until = services.clock.monotonic() + seconds
-    if error := (yield from outcome_of(services, wish)):
+    if error := (yield from outcome_of(services, call, wish)):
         raise error
     if not (yield from await_voters(services, lambda voters: (wish.broker in voters) == wish.votes, until)):
         raise KafkaError(

@@ -200,7 +200,7 @@ async def test_offsets_are_forgotten_one_by_one(house, groups):
 
     response = await house.ask(handle_offset_delete, forget(("t", [0, 7, 2]), ("nowhere", [0])), version=0)
 
-    assert (("t", 0), ("t", 2)) == groups.event.partitions
+    assert (("t", 0), ("t", 2)) == groups.asked[-1][1].partitions
     assert (0, [[(0, 86), (7, 3), (2, 0)], [(0, 3)]]) == (response.error_code, codes(response))
     encode_body(response, 0)
 
