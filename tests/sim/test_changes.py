@@ -1,5 +1,7 @@
 """Every changing request of the API table gives an entry in the list of changes, and the entries survive faults."""
 
+from functools import partial
+
 import pytest
 
 from kbroker.cluster import commands as c
@@ -13,7 +15,7 @@ from kbroker.protocol.messages.changes import DescribeChangesRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.notes import HOLD_SECONDS
-from tests.sim.backups import ask, saved
+from tests.sim.backups import ask, saved, write
 from tests.sim.cluster import SimCluster
 from tests.sim.old_registrations import leave_behind
 from tests.sim.replicated import until_in_sync
@@ -48,7 +50,8 @@ EXEMPT = {
 
 
 def described(sim, broker=None, **filters):
-    return sim.wait(sim.client.ask(broker or sim.controller(), DescribeChangesRequest(**filters)))
+    ask_broker = partial(sim.client.ask, broker or sim.controller(), DescribeChangesRequest(**filters))
+    return sim.wait(sim.client.retry(ask_broker))
 
 
 def rows(sim, broker=None, **filters):
@@ -286,7 +289,7 @@ def change_brokers(do):
 def reuse_offsets():
     with tiered() as sim:
         do = Operator(sim)
-        sim.wait(sim.client.produce("t", 0, *numbered(11)))
+        write(sim, *numbered(11))
         ask(sim)
         sim.store.faults["down"] = 1.0
         lose_folder(sim)

@@ -16,10 +16,14 @@ from random import Random
 from typing import Any
 from uuid import UUID
 
+from msgspec.structs import replace
+
 import kbroker
 from kbroker.cluster import commands as c
 from kbroker.cluster import features
 from kbroker.cluster.archive import Archive, ObjectRef, Outcome, PointEnd, Seal, Trim
+from kbroker.cluster.changes.entries import Entry as ChangeEntry
+from kbroker.cluster.changes.entries import encode as encode_entry
 from kbroker.cluster.names import GROUPS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.state import ClusterState
 from kbroker.config.alter import APPEND, DELETE, SET, SUBTRACT, ConfigOp
@@ -390,6 +394,20 @@ def offline_losses(log: Log) -> Commands:
         yield end
 
 
+def with_origins(log: Log) -> Commands:
+    """Draw administrative commands from two clients. Their times go back and forth by months."""
+    for command in log.pick(topics, topics, clients, leaders_and_moves, membership)(log):
+        time_ms = log.pick(1, 1, 1, 1, 100, 102) * 86_400_000 + len(log.entries)
+        if isinstance(command, c.RegisterBroker):
+            command = replace(command, time_ms=time_ms)
+        elif hasattr(command, "origin"):
+            cut = ChangeEntry("topic", TOPIC, "delete-records", [("log-start", "", 0, time_ms, time_ms + 1)])
+            notes = [(time_ms, encode_entry(cut))] * log.chance(0.2)
+            client = ("User:ann", "192.0.2.1", log.pick("a", "b"))
+            command = replace(command, origin=c.Origin(time_ms, client, notes))
+        yield command
+
+
 def record() -> dict[str, list[Entry]]:
     logs: dict[str, Log] = {}
 
@@ -407,6 +425,7 @@ def record() -> dict[str, list[Entry]]:
     draw("membership", membership, membership, restarts)
     draw("topics", topics, topics, topics, topics, restarts)
     draw("clients", clients)
+    draw("changes", with_origins)
     draw("backups", backups)
     logs["restore"] = Log("restore")
     logs["restore"].extend(restore(logs["restore"], logs["backups"].state))
