@@ -37,6 +37,8 @@ TERM = 1
 # The journal size above which the state is written as a snapshot and a new journal is started. This is enough for tens
 # of thousands of topic creations, and takes a few tenths of a second to replay at startup.
 JOURNAL_BYTES_MAX = 8 << 20
+# The journal is also compacted after this many entries of the change list, because startup has to derive them again.
+CHANGES_MAX = 2000
 # The commands that may use the reserved disk space, because a broker needs them to start on a full disk and to free space.
 _FREEING = (commands.RegisterBroker, commands.AlterConfigs, commands.DeleteTopics)
 
@@ -99,6 +101,7 @@ class LocalLog:
         self._index = 0  # the index of the last entry written
         self._snapshot_index = 0
         self._snapshot_bytes = 0
+        self._compacted_changes = 0  # the number of the change list's last entry when a compaction last began
         # The journal's size when the last compaction failed. The next attempt waits until the journal has grown
         # further.
         self._not_compacted_bytes = 0
@@ -317,8 +320,11 @@ class LocalLog:
         """Return whether the journal is large enough to compact.
 
         It must exceed both the size limit and twice the last snapshot. After a failed compaction, it must grow further
-        first.
+        first. Many entries of the change list also suffice, unless the state has so many topics that a snapshot is costly.
         """
+        changes = self.state.parts.changes.stored.last_number - self._compacted_changes
+        if changes > max(CHANGES_MAX, len(self.state.topics) // 2):
+            return True
         most = max(self._journal_bytes_max, 2 * self._snapshot_bytes)
         return self._file.size > max(most, self._not_compacted_bytes + most // 4)
 
@@ -339,6 +345,7 @@ class LocalLog:
         """Write the state as a snapshot and start a new journal. Commands are queued until this completes."""
         self._busy = True
         index, state = self._index, self.state.snapshot()
+        self._compacted_changes = self.state.parts.changes.stored.last_number
         made: list[File] = []
         self._run(
             lambda: made.append(self._write_snapshot(index, state)),
@@ -453,6 +460,7 @@ class LocalLog:
             )
         self.state, self._index, self._snapshot_bytes = _read_snapshot(disk, folder, names)
         self._snapshot_index = self._index
+        self._compacted_changes = self.state.parts.changes.stored.last_number
         current, unused = _find_journals(folder, names, self._index)
         for first in unused:
             self._remove_unused_journal(first)

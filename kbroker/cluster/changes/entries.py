@@ -122,7 +122,9 @@ def continues(earlier: Entry, later: Entry) -> bool:
     That is not so if an offset has moved in between, or if the later change brings back the first offset. The merged
     entry would then hide a reset.
     """
-    if earlier.action != later.action or earlier.omitted or later.omitted or later.is_name_cut:
+    if earlier.action != later.action or earlier.omitted or later.omitted:
+        return False
+    if earlier.is_name_cut or later.is_name_cut:
         return False
     if later.action == Action.DELETE_RECORDS:
         return True
