@@ -129,15 +129,16 @@ def test_only_sensitive_broker_options_are_hidden(client, audit, mixed):
 
 
 def test_a_log_level_is_recorded_without_the_loggers_that_inherit_it(client, audit, mixed):
-    lines = [
-        audited(client, audit, setting("0", {"root": each}, ResourceType.BROKER_LOGGER))
-        for each in ("FATAL", "ERROR")
-    ]
+    def set_root(level):
+        return audited(client, audit, setting("0", {"root": level}, ResourceType.BROKER_LOGGER))
 
-    assert [[("config", "root", None, "FATAL", "ERROR")]] == lines[1]
+    # The broker may share its log levels with this process, so the test has to restore them.
+    [[(*_, usual, _)]] = set_root("FATAL")
+
+    assert [[("config", "root", None, "FATAL", usual)]] == set_root(usual)
     eventually(
         lambda: row(entries(client, broker=0)[0]),
-        equals=("broker-logger", "0", "alter", ("config", "root", "FATAL", "ERROR")),
+        equals=("broker-logger", "0", "alter", ("config", "root", "FATAL", usual)),
     )
 
 

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import itertools
 
+from kbroker.cluster.changes.stored import Stored, newest_first
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.own import AlterMovesRequest
-from tests.sim.broker import DATA_DIR
+from tests.sim.broker import DATA_DIR, SimBroker
 from tests.sim.runs.stage import Stage, Workload
 from tests.sim.world.scheduler import require
 
@@ -61,7 +62,19 @@ class Topics(Workload):
                     not broker.disk.exists(f"{DATA_DIR}/{name}-0/partition.metadata"),
                     f"folder left: of {name} on {broker}",
                 )
+            self._check_change_list(broker)
         await self.client.retry(lambda: self._create(next(self._names)))
+
+    def _check_change_list(self, broker: SimBroker) -> None:
+        """Check that each acknowledged change has an entry, unless the list has dropped entries."""
+        changes = broker.state.parts.changes.stored
+        found = {(entry.name, entry.action) for entry in map(Stored.entry, newest_first(changes, 0))}
+        wanted = {(name, "delete") for name in self._deleted} | {(name, "create") for name in self._created}
+        wanted |= {(name, "alter") for name, configured in self._created.items() if configured}
+        require(changes.dropped[0] or wanted <= found, f"entries lost: {wanted - found} on {broker}")
+        self.stage.counts[
+            "change lists that were full" if changes.dropped[0] else "change lists checked"
+        ] += 1
 
 
 class Quotas(Workload):

@@ -15,6 +15,7 @@ from itertools import cycle, product
 from random import Random
 from unittest.mock import patch
 
+from kbroker.cluster.changes import stored
 from kbroker.cluster.controller import voter_keeper
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.cluster.raft import log as raft_log
@@ -252,6 +253,9 @@ def _scaled_down(seed: int, random: Random) -> Iterator[None]:
         short_periods(),
         patch.object(raft_log, "JOURNAL_BYTES_MAX", random.choice((0, 0, 4096))),
         patch.object(state_shard, "PRUNE_RECORDS", 10),
+        patch.multiple(
+            stored, BYTES_MAX=(size := (4000, 1 << 20)[seed // 2 % 2]), _BYTES_AFTER_DROP=size - 500
+        ),
         patch.object(voter_keeper, "AWAY_SECONDS", random.choice((0.5, 2))),
         # scaled down as the journal is, so that retirements have many steps and long pauses
         patch.object(pace, "STEP_BYTES", (32 << 10, 100 << 10)[seed % 2]),
