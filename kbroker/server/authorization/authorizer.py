@@ -161,15 +161,17 @@ class ApiAccess:
         """Return the bit set of the operations that the client may perform on a resource."""
         return self._authorizer.index.operations(self.principal, self._caller.ip, resource, name)
 
-    def changed(self, kind: str, name: str | None, code: int, details: object) -> None:
+    def changed(self, kind: str, name: str | None, code: int, details: object, values: object = None) -> None:
         """Audit the outcome of an administrative change.
 
-        A rejected change's details are omitted, as they are not validated.
+        A rejected change's details are omitted, as they are not validated. `values` lists any old and new values.
         """
         audit = self._authorizer.audit
         fields = {"api": self._api, "resource_type": kind, "resource": name, "allowed": True}
         if code == ErrorCode.NONE:
-            audit.record("changed", self._caller, **fields, details=details)
+            audit.record(
+                "changed", self._caller, **fields, details=details, **({"values": values} if values else {})
+            )
         elif code == ErrorCode.REQUEST_TIMED_OUT:
             audit.record("perhaps changed", self._caller, **fields, details=details)
         elif code not in DENIAL_CODES.values():
