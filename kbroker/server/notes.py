@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 HOLD_SECONDS = 60.0
 # The most resources whose repeated changes are held back. Above it, each change of a further resource is proposed.
 HELD_MAX = 10_000
+# The most entries that are held back for one resource. Further changes are merged even if they do not continue the last.
+HELD_ENTRIES_MAX = 5
 # The most notes in one command, and the most that wait for a proposal. Further notes are dropped.
 PROPOSED_MAX, WAITING_MAX = 200, 10_000
 
@@ -38,8 +40,8 @@ class Notes:
     def __init__(self, cluster: ReplicatedLog, clock: Clock) -> None:
         self._cluster = cluster
         self._clock = clock
-        # The resources with a note in the last minute, each with the time and the merged entry of any later changes.
-        self._held: dict[_Key, tuple[int, Entry] | None] = {}
+        # The resources with a note in the last minute, each with the times and the entries of any later changes.
+        self._held: dict[_Key, list[tuple[int, Entry]]] = {}
         self._waiting: dict[Client, list[Note]] = {}
         self._waiting_count = 0
         self._is_proposing = False
@@ -47,14 +49,16 @@ class Notes:
 
     def add(self, client: Client, entry: Entry) -> None:
         """Note a change that `client` has just made."""
-        from kbroker.cluster.changes.entries import merged, repeats
+        from kbroker.cluster.changes.entries import continues, merged, repeats
 
         now_ms, key = self._clock.wall_ms(), (client, entry.subject, entry.name)
         if not repeats(entry):
             self._release(key)  # keep the resource's entries in order
-        elif key in self._held:
-            held = self._held[key]
-            self._held[key] = now_ms, merged(held[1], entry, now_ms - held[0]) if held else entry
+        elif (held := self._held.get(key)) is not None:
+            if held and (len(held) >= HELD_ENTRIES_MAX or continues(held[-1][1], entry)):
+                time_ms, earlier = held.pop()
+                entry = merged(earlier, entry, now_ms - time_ms)
+            held.append((now_ms, entry))
             return
         elif len(self._held) < HELD_MAX:
             self._hold(key)
@@ -68,7 +72,7 @@ class Notes:
             self._propose()
 
     def _hold(self, key: _Key) -> None:
-        self._held[key] = None
+        self._held[key] = []
         self._later(HOLD_SECONDS, partial(self._end_minute, key))
 
     def _end_minute(self, key: _Key) -> None:
@@ -78,11 +82,13 @@ class Notes:
             del self._held[key]
 
     def _release(self, key: _Key) -> bool:
-        """Queue the held entry of a resource, and return whether there was one."""
-        if (held := self._held.get(key)) is not None:
-            self._held[key] = None
-            self._queue(key[0], *held)
-        return held is not None
+        """Queue the held entries of a resource, and return whether there were any."""
+        if not (held := self._held.get(key)):
+            return False
+        self._held[key] = []
+        for time_ms, entry in held:
+            self._queue(key[0], time_ms, entry)
+        return True
 
     def _queue(self, client: Client, time_ms: int, entry: Entry) -> None:
         from kbroker.cluster.changes.entries import encode

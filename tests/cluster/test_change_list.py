@@ -132,6 +132,13 @@ def test_one_wrong_clock_deletes_nothing_and_does_not_stop_expiry(state):
     assert "right" not in names(state)
 
 
+def test_the_order_of_entries_does_not_depend_on_the_brokers_clocks(state):
+    note(state, named("first"))
+    note(state, named("second"), time_ms=NOW - 1000)
+
+    assert ["first", "second"] == names(state)
+
+
 def test_the_list_is_complete_from_the_upgrade_or_removal_of_the_last_old_broker(state):
     register(state, 1, features.CHANGES - 1)
     register(state, 2, features.CHANGES - 1)

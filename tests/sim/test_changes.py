@@ -1,9 +1,11 @@
 """Every changing request of the API table gives an entry in the list of changes, and the entries survive faults."""
 
 from functools import partial
+from uuid import UUID
 
 import pytest
 
+from kbroker import cooperative
 from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
 from kbroker.cluster.raft import log as raft_log
@@ -396,6 +398,11 @@ def single():
         yield do
 
 
+def add_copy(sim):
+    mirrored = {"kbroker.mirror.source": "following cluster topic"}
+    sim.propose(sim[0], c.CreateTopics([c.NewTopic("copy", UUID(int=7), [(0,)], mirrored)]))
+
+
 def resets(sim, group="g"):
     """Return the number of requests and the values of each entry of a group."""
     return [(each.requests, *row(each)[3:]) for each in reversed(described(sim, group=group).entries)]
@@ -431,6 +438,42 @@ def test_a_reset_and_its_undoing_stay_apart_and_a_shutdown_records_the_held_one(
     assert [(1, ("offset", "t", 0, "100", "0")), (1, ("offset", "t", 0, "0", "100"))] == resets(sim)
 
 
+def test_a_client_that_moves_back_and_forth_gets_few_entries_a_minute(single):
+    for offset in [0, 100] * 10:
+        single.ask(committing("g", "t", offset))
+
+    single.sim.run(HOLD_SECONDS + 1)
+
+    assert [1, 1, 1, 1, 1, 15] == [each[0] for each in resets(single.sim)]
+
+
+def test_a_held_reset_is_listed_before_the_changes_that_overtook_it(single):
+    sim = single.sim
+    for offset in 0, 100:
+        single.ask(committing("g", "t", offset))
+    sim.run(1)
+    sim.wait(sim.new_client("other").commit("g", "t", 0, 7))
+
+    sim.run(HOLD_SECONDS)
+
+    assert ["0", "100", "7"] == [each[1][-1] for each in resets(sim)]
+
+
+def test_a_large_reset_is_recorded_in_steps(single, monkeypatch):
+    monkeypatch.setattr(cooperative, "SLICE", 1)
+    moves = ("offset", "t", 0, "100", "1"), ("offset", "t", 1, "200", None)
+
+    single.expect(committing("g", "t", 1, -1), ("group", "g", "reset-offsets", *moves))
+
+
+def test_a_reset_on_a_mirror_topic_is_recorded_if_the_group_had_members(single):
+    add_copy(single.sim)
+
+    single.expect(
+        committing("g", "copy", 1), ("group", "g", "reset-offsets", ("offset", "copy", 0, None, "1"))
+    )
+
+
 def test_the_resets_of_two_clients_are_neither_held_back_nor_merged(single):
     sim = single.sim
     single.ask(committing("g", "t", 1))
@@ -441,11 +484,7 @@ def test_the_resets_of_two_clients_are_neither_held_back_nor_merged(single):
 
 
 def test_a_commit_to_a_group_that_never_had_members_is_recorded_only_from_kbrokers_tools(single):
-    sim = single.sim
-    mirrored = {"kbroker.mirror.source": "following cluster topic"}
-    sim.propose(
-        sim[0], c.CreateTopics([c.NewTopic("copy", sim[0].state.brokers[0].directory, [(0,)], mirrored)])
-    )
+    add_copy(single.sim)
     single.expect(committing("assigned", "t", 5))
 
     single.ask(ApiVersionsRequest(client_software_name="kbroker-cli", client_software_version="1"))

@@ -18,6 +18,8 @@ ENTRY_BYTES_MAX = 4096
 NAME_CHARS_MAX = 255
 # The room that is reserved for the count of omitted values, and for the lengths of the arrays.
 _COUNTS_BYTES = 12
+# Only this many values are tried, which is more than an entry can hold.
+_CANDIDATES_MAX = 700
 NO_PARTITION = -1
 
 # None means that a value is not set, and True that it is set but secret.
@@ -84,7 +86,7 @@ def _fitting_values(values: list[Value], room: int) -> list[Value]:
     """Return the values that fit into `room`. The kind and the name are empty where they repeat the previous value's."""
     kept: list[Value] = []
     previous = None
-    for value in values[:ENTRY_BYTES_MAX]:
+    for value in values[:_CANDIDATES_MAX]:
         short = ("", "", *value[2:]) if value[:2] == previous else value
         if (size := len(_encode(short))) <= room:
             kept.append(short)
@@ -94,7 +96,7 @@ def _fitting_values(values: list[Value], room: int) -> list[Value]:
 
 def _fitting(items: list[T], room: int) -> list[T]:
     kept = []
-    for item in items[:ENTRY_BYTES_MAX]:
+    for item in items[:_CANDIDATES_MAX]:
         if (size := len(_encode(item))) <= room:
             kept.append(item)
             room -= size

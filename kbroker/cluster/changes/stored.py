@@ -12,9 +12,11 @@ day apart both find it expired, so that a clock that is wrong for a while delete
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from heapq import heapify, heappop, heappush, heapreplace
+from operator import attrgetter
 from struct import Struct
 from typing import NamedTuple
 
@@ -50,9 +52,19 @@ class Stored(NamedTuple):
 
 
 def newest_first(changes: ChangeList, now_ms: int) -> list[Stored]:
-    """Return the entries that have not expired."""
+    """Return the entries that have not expired.
+
+    They are ordered by number, which does not depend on any clock. Only an entry that was held back for merging is
+    placed by its time, because later changes have overtaken it.
+    """
     found = (each for client, own in changes.by_client.items() for each in _with_headers(client, own))
-    return sorted((each for each in found if each.time_ms >= now_ms - KEEP_MS), reverse=True)
+    ordered: list[Stored] = []
+    for each in sorted(each for each in found if each.time_ms >= now_ms - KEEP_MS):
+        if ordered and each.time_ms < ordered[-1].time_ms and entries.repeats(each.entry()):
+            insort(ordered, each, key=attrgetter("time_ms"))
+        else:
+            ordered.append(each)
+    return ordered[::-1]
 
 
 def complete_since_ms(changes: ChangeList, now_ms: int) -> int:

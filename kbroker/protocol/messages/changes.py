@@ -127,7 +127,7 @@ class QuotaEntityPart(Struct):
 
 
 class ChangeEntry(Struct):
-    number: int = int64()  # rises in the order in which the entries were committed
+    number: int = int64()  # identifies the entry, until a later change is merged into it
     time_ms: int = int64()
     principal: str = string()
     host: str = string()

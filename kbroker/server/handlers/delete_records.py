@@ -89,8 +89,9 @@ class _PendingDeletion:
 
         def deleted(partition: Partition, old: int, low_watermark: int, error: KafkaError | None) -> None:
             # The records are gone even if the request has failed to get the followers' confirmation.
-            if partition.start > old:
-                value = Kind.LOG_START, "", asked.partition_index, old, partition.start
+            # Retention or another request may have deleted further records meanwhile.
+            if (new := partition.start if asked.offset == -1 else min(partition.start, asked.offset)) > old:
+                value = Kind.LOG_START, "", asked.partition_index, old, new
                 self.moved_starts.setdefault(topic, []).append(value)
             done(low_watermark, error)
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from kbroker.cluster.changes.entries import Entry, Value
 from kbroker.config.topic_state import is_mirror_group, state_of
+from kbroker.cooperative import Work, slices
 from kbroker.protocol.messages.changes import Action, Kind, Subject
 from kbroker.server.call import Call
 from kbroker.server.handlers.proposals import client_of
@@ -54,9 +55,20 @@ def note_deleted_group(services: Services, call: Call, group: str, values: list[
     note(services, call, Entry(Subject.GROUP, group, Action.DELETE, values))
 
 
-def note_first_offsets(services: Services, call: Call, group: str, moves: list[OffsetMove]) -> None:
-    """Record a commit by one of kbroker's own tools to a group that never had members, unless a mirror has made it."""
-    if not is_mirror_group(group):
-        state, topics = services.cluster.state, {each[0] for each in moves}
+def noting_commit(
+    services: Services, call: Call, group: str, moves: list[OffsetMove], *, had_members: bool
+) -> Work[None]:
+    """Record a commit that counts as a reset.
+
+    A group that never had members gets such commits only from kbroker's own tools, of which a mirror is not recorded.
+    """
+    if not had_members and is_mirror_group(group):
+        return
+    state = services.cluster.state
+    values: list[Value] = []
+    for some in slices(moves):
+        topics = () if had_members else {each[0] for each in some}
         copies = {name for name in topics if state_of(state.topic_config(name)).is_mirrored}
-        note_reset(services, call, group, (each for each in moves if each[0] not in copies))
+        values += offset_values(each for each in some if each[0] not in copies)
+        yield len(some)
+    note_values(services, call, Subject.GROUP, group, Action.RESET_OFFSETS, values)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kbroker.cluster.state import ClusterState, Topic
-from kbroker.cooperative import Awaited, Steps, Work, is_large
+from kbroker.cooperative import Awaited, Steps, Work, is_large, run_now
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import Commit, CommitResult, DeleteOffsets, DeleteOffsetsResult, Offset
 from kbroker.net.responses import Slot
@@ -175,8 +175,13 @@ class _CommitBuilder:
 
         pairs = zip(self._offsets, replaced, strict=True)
         moves = [(topic, at, old, new.offset) for (topic, at, new), old in pairs]
-        note = noting.note_reset if had_members else noting.note_first_offsets
-        note(self._services, self._call, self._request.group_id, moves)
+        work = noting.noting_commit(
+            self._services, self._call, self._request.group_id, moves, had_members=had_members
+        )
+        if is_large(len(moves)):
+            self._services.driver.queue.add(work)
+        else:
+            run_now(work)
 
 
 def _topic_of(state: ClusterState, version: int, asked: OffsetCommitRequestTopic) -> Topic | None:
