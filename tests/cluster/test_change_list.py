@@ -4,6 +4,7 @@ from random import Random
 from uuid import UUID
 
 import pytest
+from msgspec.structs import replace
 
 from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
@@ -13,8 +14,10 @@ from kbroker.cluster.changes.stored import BYTES_MAX, DAY_MS, KEEP_MS, MERGE_MS
 from kbroker.cluster.state import ClusterState
 from kbroker.config import ResourceType
 from kbroker.config.alter import SET, ConfigOp
+from kbroker.config.topic_state import RESTORE_SOURCE
 from tests.support.acls import allow
 
+TOPIC_ID = UUID(int=1)
 NOW = 1_800_000_000_000
 OPERATOR = ("User:anne", "192.0.2.1", "adminclient-1")
 
@@ -173,6 +176,72 @@ def test_a_broker_option_is_hidden_unless_the_proposer_has_named_it_as_public(st
     ].values
 
 
+def derived(state, command):
+    """Apply a command with an origin, and return the action and the values of each entry."""
+    recorded, _ = state.apply(replace(command, origin=c.Origin(NOW, OPERATOR)))
+    return [(each.action, *(value[1:] for value in each.values)) for each in recorded.entries]
+
+
+@pytest.fixture
+def running(state):
+    """A state with two running brokers, and the topic t, whose only replica is on broker 0."""
+    for broker in 0, 1:
+        state.apply(
+            c.RegisterBroker(broker, UUID(int=broker), UUID(int=9), [], feature_level=features.CHANGES)
+        )
+    state.apply(c.CreateTopics([c.NewTopic("t", TOPIC_ID, [(0,)])]))
+    return state
+
+
+def test_a_move_and_its_cancellation_have_the_target_replicas(running):
+    def move(replicas):
+        return derived(
+            running, c.Reassign([c.NewReplicas(TOPIC_ID, 0, replicas), c.NewReplicas(TOPIC_ID, 1, (1,))])
+        )
+
+    assert [("move-replicas", ("", 0, "0", "1"))] == move((1,))
+    assert [("move-replicas", ("", 0, "1", "0"))] == move(None)
+
+
+def test_an_unclean_election_has_its_own_action(running):
+    running.apply(c.Reassign([c.NewReplicas(TOPIC_ID, 0, (0, 1))]))
+    running.apply(c.FenceBroker(0, running.brokers[0].epoch))
+
+    assert [("elect-uncleanly", ("", 0, None, 1))] == derived(
+        running, c.ElectUncleanly([(TOPIC_ID, 0)], False)
+    )
+
+
+@pytest.mark.parametrize(("mark", "action"), [("replaced", "restore"), ("adopted", "alter")])
+def test_holding_a_topic_begins_a_restore_unless_a_mirror_does_it(running, mark, action):
+    change = c.ConfigChange(ResourceType.TOPIC, "t", [ConfigOp(RESTORE_SOURCE, SET, mark)])
+
+    assert [(action, (RESTORE_SOURCE, -1, None, mark))] == derived(running, c.AlterConfigs([change]))
+
+
+def test_a_command_without_an_effect_has_no_entry(running):
+    unknown = UUID(int=99)
+    running.apply(c.WishVote(1, votes=True))
+
+    for command in (
+        c.CreateTopics([c.NewTopic("t", unknown, [(0,)])]),
+        c.CreatePartitions([c.MorePartitions(TOPIC_ID, 5, [(0,)])]),
+        c.DeleteTopics([unknown], purged=[unknown], purged_records=[c.RecordPurge(unknown, (1,))]),
+        c.DeleteTopics([], purged_records=[c.RecordPurge(TOPIC_ID, (0,))]),
+        c.AcceptLoss([TOPIC_ID]),
+        c.UnregisterBroker(1),
+        c.WishVote(1, votes=True),
+        c.EndBalance(0),
+    ):
+        assert [] == derived(running, command), command
+
+
+def test_the_cancellation_of_a_balance_is_recorded(running):
+    running.apply(c.BeginBalance())
+
+    assert [("cancel-balance",)] == derived(running, c.EndBalance(1))
+
+
 def test_a_restore_keeps_the_new_clusters_list(state):
     restore = c.Restore("url", "", 1, b"", 0, 0, {})
 
@@ -206,6 +275,7 @@ def test_a_long_name_is_cut_and_marked():
     )
 
     assert ("😀" * 255, True, ()) == (entry.name, entry.is_name_cut, entry.entity)
+    assert entries.decode(entries.encode(named("g" * 256))).is_name_cut
 
 
 def reset(old, new, group="g", **fields):
@@ -230,6 +300,7 @@ def cut(topic, old, new):
         ([reset(1, 2)], reset(2, 3, omitted=1), 0, False),
         ([reset(1, 2, "g" * 256)], reset(2, 3, "g" * 257), 0, False),
         ([reset(1, 2, "g" * 256)], reset(2, 3, "g" * 255), 0, False),
+        ([reset(1, 2, "g" * 255)], reset(2, 3, "g" * 256), 0, False),
         ([cut("t", 1, 2), named("t")], cut("t", 2, 3), 0, False),
         ([named("t")], named("t"), 0, False),
     ],

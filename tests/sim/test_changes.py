@@ -10,6 +10,7 @@ from kbroker.cluster import commands as c
 from kbroker.cluster import features, snapshot
 from kbroker.cluster.raft import log as raft_log
 from kbroker.config.topic_state import RESTORE_SOURCE
+from kbroker.errors import ErrorCode
 from kbroker.protocol.messages import APIS as NAMES
 from kbroker.protocol.messages import cluster, groups, own, topics, transactions, trash, trash_offsets, voters
 from kbroker.protocol.messages.api_versions import ApiVersionsRequest
@@ -17,6 +18,7 @@ from kbroker.protocol.messages.changes import DescribeChangesRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.server.apis import APIS, OWN_APIS
 from kbroker.server.notes import HOLD_SECONDS
+from kbroker.share.methods import Action, StateResponse
 from tests.sim.backups import ask, saved, write
 from tests.sim.cluster import SimCluster
 from tests.sim.old_registrations import leave_behind
@@ -512,6 +514,30 @@ def test_deleted_records_are_merged_by_topic_and_are_not_recorded_for_a_repartit
     assert [("topic", name, "delete-records", ("log-start", 0, "0", "3")) for name in "ab"] == [
         each for each in rows(sim) if each[2] == "delete-records"
     ]
+
+
+@pytest.mark.parametrize("failing", [Action.READ, Action.RESET])
+def test_a_share_offset_is_neither_changed_nor_recorded_if_its_coordinator_fails(
+    single, monkeypatch, failing
+):
+    sim = single.sim
+    single.ask(raw_share.alter_offsets_request("s", "t", 0))
+    states = sim[0].node.services.shares.states
+    usual = type(states).ask
+
+    def ask_or_fail(self, request, done):
+        if request.action is failing:
+            return done(StateResponse(ErrorCode.COORDINATOR_NOT_AVAILABLE))
+        return usual(self, request, done)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(type(states), "ask", ask_or_fail)
+        response = sim.wait(sim.client.ask(sim[0], raw_share.alter_offsets_request("s", "t", 5)))
+    single.ask(raw_share.delete_offsets_request("s", "t"))
+    sim.run(0.5)
+
+    assert ErrorCode.COORDINATOR_NOT_AVAILABLE in error_codes(response)
+    assert [(None, "0"), ("0", None)] == [each[1][-2:] for each in resets(sim, "s")]
 
 
 def test_a_refused_request_records_nothing(single):

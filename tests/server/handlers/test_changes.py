@@ -14,6 +14,7 @@ from kbroker.protocol.records import build_batch, record
 from kbroker.server import notes
 from kbroker.server.handlers.changes import handle_describe_changes
 from kbroker.server.handlers.configs import handle_incremental_alter_configs
+from kbroker.server.handlers.delete_records import handle_delete_records
 from kbroker.testing import Broker
 from tests.support import raw_groups
 from tests.support.acls import AUTHORIZER, allow, creating
@@ -117,6 +118,7 @@ def audited(client, audit, request, version=None):
 def test_only_sensitive_broker_options_are_hidden(client, audit, mixed):
     values = {PASSWORD: "first-secret", "log.retention.ms": "777777777"}
     do(client, replacing("0", values, BROKER))
+    assert entries(client, limit=1)[0].values[0].is_hidden
 
     lines = audited(client, audit, replacing("0", {PASSWORD: "second-secret"}, BROKER))
 
@@ -229,6 +231,61 @@ async def test_notes_are_proposed_one_command_at_a_time_and_a_loss_is_logged(hou
         for word in line.split()
         if "count=" in word
     ]
+
+
+async def test_a_shutdown_does_not_wait_for_the_proposal_in_progress(house, monkeypatch):
+    proposed = []
+    monkeypatch.setattr(house.log, "propose", lambda command, done: proposed.append(command.origin.client[2]))
+    for client_id in "abc":
+        add_notes(house, 1, client_id)
+    house.settle()
+
+    house.services.notes.stop()
+
+    assert ["a", "b", "c"] == proposed
+
+
+async def test_another_change_of_a_resource_releases_its_held_entry_first(house):
+    for _ in range(2):
+        add_notes(house, 1)
+        house.settle()
+
+    house.services.notes.add(("p", "h", "a"), Entry("topic", "t0", "reuse-offsets"))
+    house.settle()
+
+    assert [("reuse-offsets", 1), ("delete-records", 2)] == [
+        (each.action, each.requests) for each in await listed(house)
+    ]
+
+
+async def test_nothing_is_proposed_in_a_mixed_cluster(house, monkeypatch):
+    house.create("t")
+    house.produce("t", b"a")
+    house.register(2, level=features.CHANGES - 1)
+    proposed = []
+    monkeypatch.setattr(house.log, "propose", lambda command, done: proposed.append(command))
+
+    response = await house.ask(handle_delete_records, cutting("t", 1), version=2)
+    house.settle()
+
+    assert (1, []) == (response.topics[0].partitions[0].low_watermark, proposed)
+
+
+async def test_each_of_two_concurrent_deletions_has_only_its_own_offset(house):
+    house.create("t")
+    house.produce("t", b"a", b"b", b"c")
+
+    begun = [
+        house.begin(handle_delete_records, house.call(2, client_id=str(offset)), cutting("t", offset))
+        for offset in (1, -1)
+    ]
+    for each in begun:
+        await house.finished(each)
+    house.settle()
+
+    assert {("log-start", 0, "0", "1"), ("log-start", 0, "1", "3")} == {
+        row(each)[3] for each in await listed(house)
+    }
 
 
 async def test_above_the_limit_of_held_resources_each_change_is_proposed(house, monkeypatch):
