@@ -123,7 +123,7 @@ class SimulatedRelease:
         files = self.objects[f"ConfigMap/{volumes['chart']['projected']['sources'][0]['configMap']['name']}"]
         (chart := root / "chart").mkdir()
         for name, text in files["data"].items():
-            text = text.replace("/mnt/shared/config", "/mnt/chart").replace('"/mnt/', f'"{root}/')
+            text = text.replace("/mnt/shared/config", "/mnt/chart").replace("/mnt/", f"{root}/")
             (chart / name).write_text(text.replace("kbroker.shop.svc.cluster.local:9092", self.bootstrap))
         if "account" in volumes:
             (root / "account").mkdir()

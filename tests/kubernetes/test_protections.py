@@ -68,6 +68,7 @@ def dropped(monkeypatch):
         ({MS: "1000", HOURS: "-1"}, {}, []),
         ({MS: "-1", POLICY: "compact"}, {MS: "1", POLICY: "delete"}, []),
         ({MS: "-1"}, {HOURS: "1"}, []),
+        ({MS: None}, {MS: "1000"}, []),
         ({MS: "-1", HOURS: "24"}, {HOURS: "48"}, []),
         ({MS: "-1", HOURS: "24"}, {MS: "-1"}, []),
         ({"kbroker.bucket.url": "gs://a/1"}, {}, ["bucket.url"]),
@@ -133,10 +134,12 @@ def test_a_confirmation_allows_no_further_loss_and_outlasts_another_refusal(simu
     simulated.deploy(SASL, word)
 
 
-def test_forgotten_values_are_refused_in_maintenance_too(simulated):
+def test_forgotten_values_are_refused_in_maintenance_without_asking_the_stopped_brokers(simulated, capsys):
     simulated.deploy(BUCKET, "maintenance.enabled=true")
 
-    assert "no longer set bucket.url" in simulated.refusal()
+    topics = [{"name": "orders", "config": {"retention.ms": 1}}]
+    assert "no longer set bucket.url" in simulated.refusal(provisioning={"topics": topics})
+    assert "not checking" not in capsys.readouterr().out
 
 
 def test_a_rollback_needs_no_confirmation_and_a_failed_one_confirms_no_upgrade(simulated):
@@ -237,6 +240,8 @@ def test_stored_acls_without_an_authorizer_stop_the_upgrade_until_the_option_is_
 
 
 def test_acls_that_cannot_be_counted_stop_only_an_upgrade_with_a_sign_of_acls(simulated):
+    simulated.deploy("bucket.restoreFrom=file:///backups/1,maintenance.enabled=true")
+    assert "cannot be counted" in simulated.refusal("image.tag=next")
     simulated.deploy("bucket.restoreFrom=file:///backups/1")
     assert "cannot be counted" in simulated.refusal("image.tag=next")
     simulated.deploy()

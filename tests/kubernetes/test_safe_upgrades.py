@@ -67,6 +67,14 @@ def test_a_secured_release_of_0_25_upgrades_with_its_values_and_not_without_them
             upgrade_with_only(release, more=["--atomic"])
         assert containers == release.containers()
 
+        # The first replaced broker runs the new version, but its pod does not become ready in time.
+        stalling = ["--set=startupProbe.initialDelaySeconds=3600", "--atomic", "--timeout=90s"]
+        with pytest.raises(CommandFailed, match="has been rolled back"):
+            upgrade_with_only(release, *own, more=stalling)
+        assert [PODS[2]] == list(dict(release.containers().items() - containers.items()))
+        assert "0.25.0" in release.inside("kbroker", "--version", pod=PODS[2])
+        load.wait_for_traffic()
+
         upgrade_with_only(release, *own)
         load.wait_for_traffic()
         acknowledged = load.finish()
