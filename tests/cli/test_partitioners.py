@@ -1,6 +1,7 @@
 """`produce --partitioner` beside stock clients, and the choice of a partitioner without that option."""
 
 import json
+import shlex
 
 import pytest
 from confluent_kafka import Producer
@@ -19,6 +20,9 @@ HASHES = pytest.mark.parametrize(
 USING_CRC32, UNCLEAR = "using the crc32 partitioner (", "warning: using the murmur2 partitioner, because"
 
 
+REFUSED = "is a tombstone that could miss its key, because"
+
+
 @pytest.fixture(autouse=True)
 def patient(monkeypatch):
     monkeypatch.setattr(newest_keys, "SECONDS_MAX", LIMIT_S)
@@ -30,6 +34,10 @@ def write(broker, topic, partitioner, keys=KEYS, value="theirs"):
     for key in keys:
         producer.produce(topic, value, key)
     assert 0 == producer.flush(LIMIT_S)
+
+
+def said(done):
+    return " ".join(done.err.split())
 
 
 def by_murmur2(keys):
@@ -101,15 +109,81 @@ def test_older_keys_decide_if_the_newest_are_too_few(cli, broker, topic, newest)
 
 
 @pytest.mark.parametrize("evidence", ["weak", "mixed"])
-def test_unclear_evidence_gets_murmur2_and_a_warning(cli, broker, topic, evidence):
+def test_unclear_evidence_stops_tombstones_and_gets_a_warning_for_values(cli, broker, topic, evidence):
     write(broker, topic, "consistent_random", KEYS[:15] if evidence == "weak" else KEYS)
     if evidence == "mixed":
         write(broker, topic, "murmur2_random", [f"java-{number}" for number in range(24)])
 
-    done = cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES)
+    refused = cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES, code=1)
+    done = cli("produce", topic, "-K", ":", stdin=TOMBSTONES)
 
+    assert (True, False) == (f"line 1 {REFUSED} among the" in said(refused), "warning" in refused.err)
+    assert ({}, True) == (places(broker, topic, None), "or --partitioner crc32 (" in said(refused))
     assert (True, True) == (done.err.startswith(UNCLEAR), "--partitioner crc32" in done.err)
-    assert by_murmur2(KEYS) == places(broker, topic, None)
+    assert by_murmur2(KEYS) == places(broker, topic, b"")
+
+
+@pytest.mark.parametrize(
+    "options, lines",
+    [
+        (("-K", ":", "-Z"), b"new:v\ncustomer-7:\n"),
+        (("-i", "json"), b'{"key": "new", "value": "v"}\n{"key": "customer-7"}\n'),
+        (("-i", "json", "--repartition"), b'\n{"key": "customer-7", "value": null, "partition": 0}\n'),
+    ],
+)
+def test_a_tombstone_for_another_hash_is_refused_and_the_advice_finds_its_key(
+    cli, broker, topic, options, lines
+):
+    write(broker, topic, "fnv1a")
+
+    refused = said(cli("produce", topic, *options, stdin=lines, code=1))
+
+    assert (True, False, 60) == (
+        f"line 2 {REFUSED}" in refused,
+        "--partitioner" in refused,
+        len(broker.records(topic)),
+    )
+    assert "in a partition that neither murmur2 nor crc32 chooses" in refused
+    assert "0 records were acknowledged. Resume at line 1," in refused
+    found = cli(*shlex.split(refused.split("`")[1])[1:]).out
+    cli("produce", topic, "-K", ":", "-Z", "--partition", found.strip(), stdin=b"customer-7:")
+    assert {b"customer-7": places(broker, topic, b"theirs")[b"customer-7"]} == places(broker, topic, None)
+
+
+def test_a_tombstone_is_still_refused_after_many_values_of_the_same_command(cli, broker, topic):
+    write(broker, topic, "fnv1a")
+    values = b"".join(b"new-%d:%s\n" % (number, b"v" * 3000) for number in range(2000))
+
+    refused = cli("produce", topic, "-K", ":", "-Z", stdin=values + b"\xff`:\n", code=1)
+
+    assert 1 == refused.err.count("warning: using the murmur2 partitioner, although")
+    assert (True, True) == (f"line 2001 {REFUSED}" in said(refused), " -k KEY " in said(refused))
+    assert (True, {}) == (len(broker.records(topic)) > 60, places(broker, topic, None))
+
+
+@pytest.mark.parametrize(
+    "options, line",
+    [
+        (("-K", ":", "-Z", "-p", 1), b"k:"),
+        (("-K", ":", "-Z", "--partitioner", "murmur2"), b"k:"),
+        (("-K", ":", "-Z"), b"hashed:v\n:"),
+        (("-i", "json"), b'{"key": "hashed", "value": "v"}\n{"key": "k", "partition": 1}'),
+    ],
+)
+def test_a_tombstone_whose_partition_is_no_guess_is_sent(cli, broker, topic, options, line):
+    write(broker, topic, "fnv1a")
+
+    cli("produce", topic, *options, stdin=line)
+
+    assert 1 == len(places(broker, topic, None))
+
+
+@pytest.mark.parametrize("limit", ["ASKED_PARTITIONS_MAX", "LEADERS_MAX"])
+def test_further_partitions_are_sampled_if_the_first_are_empty(cli, broker, topic, monkeypatch, limit):
+    monkeypatch.setattr(newest_keys, limit, int(limit == "ASKED_PARTITIONS_MAX"))
+    write(broker, topic, "consistent_random", [key for key in KEYS if partition_of(key.encode(), 3, "crc32")])
+
+    assert cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES).err.startswith(USING_CRC32)
 
 
 @pytest.mark.parametrize(
@@ -133,17 +207,21 @@ def test_only_the_newest_keys_are_judged(cli, broker, topic):
     assert cli("produce", topic, "-k", "k", stdin=b"v").err.startswith(USING_CRC32)
 
 
-def test_a_topic_that_cannot_be_fetched_in_time_gets_murmur2_and_a_warning(cli, broker, topic, monkeypatch):
+def test_a_topic_that_cannot_be_fetched_in_time_gets_only_values(cli, broker, topic, monkeypatch):
     write(broker, topic, "consistent_random")
     monkeypatch.setattr(newest_keys, "SECONDS_MAX", 0)
 
-    done = cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES)
+    refused = cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES, code=1)
+    done = cli("produce", topic, "-K", ":", stdin=TOMBSTONES)
 
+    assert ({}, True) == (places(broker, topic, None), "could not be read in time" in said(refused))
     assert (True, True) == (done.err.startswith(UNCLEAR), "could not be read in time" in done.err)
-    assert by_murmur2(KEYS) == places(broker, topic, None)
+    assert by_murmur2(KEYS) == places(broker, topic, b"")
 
 
-def test_without_the_right_to_read_nothing_is_checked_or_denied(cli, tmp_path, monkeypatch):
+def test_without_the_right_to_read_tombstones_need_a_partitioner_and_nothing_is_denied(
+    cli, tmp_path, monkeypatch
+):
     audit = tmp_path / "audit.log"
     options = {
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -154,7 +232,17 @@ def test_without_the_right_to_read_nothing_is_checked_or_denied(cli, tmp_path, m
         monkeypatch.setenv("KBROKER_BOOTSTRAP", broker.bootstrap_servers)
         write(broker, broker.create_topic("t", 3), "consistent_random")
         assert USING_CRC32 in cli("produce", "t", "-K", ":", "-Z", stdin=TOMBSTONES).err
-        cli("acl", "allow", "User:ANONYMOUS", "write", "--topic", "t")
+        broker.produce(broker.create_topic("single", 1), b"v", key=b"k")
+        broker.create_topic("empty", 3)
+        cli("acl", "allow", "User:ANONYMOUS", "write", "--topic", "*")
+
+        refused = said(cli("produce", "t", "-K", ":", "-Z", stdin=TOMBSTONES, code=1))
+        assert f"{REFUSED} the keys of t cannot be checked without READ" in refused
+        assert "ask an administrator to run `kbroker consume t -e -k customer-0 " in refused
+        cli("produce", "t", "-K", ":", "-Z", "--partitioner", "crc32", stdin=TOMBSTONES)
+        assert places(broker, "t", b"theirs") == places(broker, "t", None)
+        for exempt in "single", "empty":
+            assert "" == cli("produce", exempt, "-K", ":", "-Z", stdin=TOMBSTONES).err
 
         assert "" == cli("produce", "t", "-K", ":", stdin=TOMBSTONES).err
         assert by_murmur2(KEYS) == places(broker, "t", b"")

@@ -93,7 +93,9 @@ def test_the_flag_needs_json_input(cli, topic):
 
 
 @pytest.mark.slow
-def test_without_the_right_to_read_configs_nothing_is_checked_or_denied(cli, tmp_path, monkeypatch):
+def test_without_the_right_to_read_configs_the_default_is_assumed_and_nothing_is_denied(
+    cli, tmp_path, monkeypatch
+):
     audit = tmp_path / "audit.log"
     with Broker(
         AUTHORIZER | {"allow.everyone.if.no.acl.found": "true", "kbroker.audit.log": str(audit)}
@@ -102,7 +104,14 @@ def test_without_the_right_to_read_configs_nothing_is_checked_or_denied(cli, tmp
         broker.create_topic("t")
         cli("acl", "allow", "User:ANONYMOUS", "write", "--topic", "t")
 
+        refused = " ".join(cli("produce", "t", "-i", "json", stdin=aged(6, 13, 15), code=1).err.split())
+        assert "line 3 has a timestamp from 15 d ago, but topic t is assumed to have the default" in refused
+        assert "DESCRIBE_CONFIGS on the topic. To send them anyway, pass --allow-expired" in refused
+        assert "is assumed" in cli("produce", "t", "-i", "json", "--allow-expired", stdin=aged(15)).err
+        assert [6, 13, 15] == stored(broker, "t")
+
+        cli("acl", "allow", "User:ANONYMOUS", "describe-configs", "alter-configs", "--topic", "t")
+        cli("topic", "alter", "t", "-c", "retention.ms=-1")
         assert "" == cli("produce", "t", "-i", "json", stdin=aged(400)).err
-        assert [400] == stored(broker, "t")
 
     assert '"denied"' not in audit.read_text()

@@ -7,7 +7,10 @@ import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from kbroker.client.producing.partitioners import partition_of
 from kbroker.console.pages.forwarding import ROUND_RECORDS_MAX
+from kbroker.testing import Broker
+from tests.support.acls import AUTHORIZER, allow, set_acls
 from tests.support.batches import with_overlong_value
 from tests.support.console import (
     LIMIT_S,
@@ -21,6 +24,7 @@ from tests.support.console import (
 )
 from tests.support.mirrors import begin, transactional
 from tests.support.odd_batches import store_unchecked, store_with_binary_header_name, stored_bytes
+from tests.support.raw_client import RawClient, address_of
 from tests.support.serialized import JAVA
 
 NEW_YEAR_MS = 1_577_836_800_000
@@ -305,6 +309,48 @@ def test_a_tombstone_follows_the_partitioner_of_its_topic(broker, visitor, topic
     visitor.follow(visitor.post(path, **hidden_fields(confirming), confirmed=1))
 
     assert (61, placed) == (len(broker.records(name)), partitions_of_keys(broker, name))
+
+
+@pytest.mark.parametrize("value_as", ["null", "text"])
+def test_keys_that_fit_no_hash_lead_to_a_question_unless_the_partition_is_entered(
+    broker, visitor, topic, value_as
+):
+    name = broker.create_topic(f"{topic}-own", 6)
+    for key in (b"key-%d" % number for number in range(20)):
+        if partition_of(key, 6, "crc32") != 5:
+            broker.produce(name, b"v", key=key, partition=5)
+    before, form = len(broker.records(name)), {"key": "key-1", "value_as": value_as, "confirmed": 1}
+
+    asked = visitor.submit(f"/topics/{name}/produce", **form)
+    assert (before, True) == (
+        len(broker.records(name)),
+        "enter its partition in the produce form" in asked.text,
+    )
+    visitor.submit(f"/topics/{name}/produce", **form, partition=5)
+
+    assert before + 1 == len(broker.records(name, 5))
+
+
+@pytest.mark.slow
+def test_without_the_right_to_read_the_target_only_tombstones_lead_to_a_question():
+    with Broker(AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as guarded:
+        hashed_by_crc32(guarded, "target")
+        guarded.produce("values", b"v", key=b"k")
+        guarded.produce("deletions", b"v", None, key=b"k")
+        guarded.produce("later", *[b"v"] * ROUND_RECORDS_MAX, None, key=b"k")
+        with RawClient(address_of(guarded)) as admin:
+            set_acls(admin, allow("WRITE", "TOPIC", "target", user="ANONYMOUS"))
+        with console(guarded.bootstrap_servers, limits=PATIENT) as running:
+            visitor = Visitor.with_link(running.link)
+            pages = [
+                visitor.submit("/topics/target/produce", key="k", value_as=each) for each in ("text", "null")
+            ]
+            for source in "values", "deletions", "later":
+                path = f"/topics/{source}/send"
+                pages.append(visitor.post(path, **hidden_fields(visitor.get(path)), topic="target"))
+
+        assert [False, True, False, True, True] == ["checked without READ" in each.text for each in pages]
+        assert 62 == len(guarded.records("target"))
 
 
 @pytest.mark.parametrize("answer", ["crc32", "murmur2"])

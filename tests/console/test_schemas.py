@@ -66,6 +66,23 @@ def test_a_subject_links_to_its_topic_only_if_that_exists(reader, registry, topi
     assert [f"/topics/{topic}", None] == links
 
 
+def test_a_key_with_a_newer_schema_than_the_keys_of_a_compacted_topic_is_refused(
+    reader, broker, registry, topic
+):
+    name = broker.create_topic(f"{topic}-compacted", config={"cleanup.policy": "compact"})
+    path, form = f"/topics/{name}/produce", {"key": "7", "key_schema": f"{name}-key", "confirmed": 1}
+    Api(registry.url).register(f"{name}-key", '"int"')
+    reader.submit(path, **form, value="v")
+    Api(registry.url).register(f"{name}-key", '"long"')
+
+    refused = reader.submit(path, **form, value_as="null")
+    id = re.search(r"specify their schema id, (\d+), as the key schema", refused.text)[1]
+    reader.submit(path, **form | {"key_schema": id}, value_as="null")
+
+    value, tombstone = broker.records(name)
+    assert (value.key, None) == (tombstone.key, tombstone.value)
+
+
 def form_of(page):
     """Return the fields that a browser would send of the form for a record."""
     body = page.body.decode()

@@ -6,6 +6,7 @@ For `kbroker produce`:
 - `sources` turns plain lines into record batches.
 - `json_lines` converts JSON lines, whose fields `json_fields` declares. `kcat_lines` parses the output of `kcat -J`.
 - `old_records` detects records that the topic's retention would delete early.
+- `key_checks` chooses the partitioner, and detects records that could miss the stored records of their keys.
 
 For `kbroker consume`:
 

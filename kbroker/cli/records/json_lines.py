@@ -16,6 +16,7 @@ import msgspec
 from kbroker import nesting
 from kbroker.cli.records import kcat_lines
 from kbroker.cli.records.json_fields import Line, Texts, why_not
+from kbroker.cli.records.key_checks import KeyChecks
 from kbroker.cli.records.old_records import LIKE_SECONDS, OldRecords
 from kbroker.cli.records.sources import Encoder, now_ms, send_records
 from kbroker.client.decoding import plain
@@ -41,6 +42,7 @@ class JsonSource:
     def __init__(
         self,
         producer: Producer,
+        checks: KeyChecks,
         headers: Headers,
         partition: int | None,
         old_records: OldRecords,
@@ -51,7 +53,7 @@ class JsonSource:
         """With `repartition`, the `partition` field of each line is ignored."""
         self._repartition, self._encoders = repartition, {each.part: each for each in encoders}
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
-        self._old_records = old_records
+        self._checks, self._old_records = checks, old_records
         self._decode = msgspec.json.Decoder(Line).decode
         self.notice = ""  # a warning about the input, which is shown to the user
 
@@ -66,7 +68,7 @@ class JsonSource:
             ]
         )
         admitted = await self._old_records.admit([record.timestamp for _, record, _ in numbered], now)
-        await send_records(self._producer, numbered[:admitted])
+        await send_records(self._producer, numbered[:admitted], self._checks)
         if admitted < len(numbered):
             number, record, _ = numbered[admitted]
             raise self._old_records.refusal(number, record.timestamp, now)

@@ -4,7 +4,8 @@ A broker accepts a record of any age, and deletes its segment within a day, or s
 little older than retention.ms is still sent and counted, because a source topic with the same configs has such records,
 and copying it must work. The command stops before a record that is older than any that such a topic would have.
 
-The topic's configs are read once, and only when a record has a timestamp in the past.
+The topic's configs are read once, and only when a record has a timestamp in the past. If the user may not read them, the
+default retention is assumed.
 """
 
 from __future__ import annotations
@@ -71,10 +72,16 @@ class OldRecords:
     @property
     def _retention(self) -> str:
         assert self._expiry is not None
-        return f"topic {self._topic} has a retention.ms of {duration_text(self._expiry.retention_ms)}"
+        duration = duration_text(self._expiry.retention_ms)
+        if self._expiry.is_assumed:
+            return f"topic {self._topic} is assumed to have the default retention.ms of {duration}"
+        return f"topic {self._topic} has a retention.ms of {duration}"
 
     @property
     def _advice(self) -> str:
+        assert self._expiry is not None
+        if self._expiry.is_assumed:
+            return "To have such records checked against the actual retention, you need DESCRIBE_CONFIGS on the topic"
         raising = self._cluster.commands.line(
             "topic alter", self._topic, options=["--config", "retention.ms=-1"]
         )

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
+from kbroker.cli.records.key_checks import KeyChecks
 from kbroker.client.errors import BadLine, NotEncodable
 from kbroker.client.producing.bodies import RECORDS_MAX, Body, body_of
 from kbroker.client.producing.producer import Producer
@@ -60,15 +61,18 @@ class PairSource:
 
     notice = ""
 
-    def __init__(self, producer: Producer, tail: bytes, partition: int | None, separator: bytes) -> None:
+    def __init__(
+        self, producer: Producer, checks: KeyChecks, tail: bytes, partition: int | None, separator: bytes
+    ) -> None:
         self._producer, self._tail, self._partition = producer, tail, partition
-        self._separator = separator
+        self._checks, self._separator = checks, separator
 
     async def send(self, lines: list[bytes], first: int) -> None:
         """Send each line to the specified partition, or else to the partition for its key."""
         producer, separator, fixed = self._producer, self._separator, self._partition
         if fixed is None and producer.partitioner is None:
-            await producer.choose_partitioner()
+            await self._checks.choose_partitioner()
+            self._checks.announce()
         keys = producer.key_partitions() if fixed is None else None
         by_partition: dict[int, tuple[list[tuple[bytes, bytes]], list[int]]]
         by_partition = defaultdict(lambda: ([], []))
@@ -103,6 +107,7 @@ class RecordSource:
     def __init__(
         self,
         producer: Producer,
+        checks: KeyChecks,
         headers: Headers,
         partition: int | None,
         *,
@@ -113,7 +118,7 @@ class RecordSource:
         skips_blank: bool = False,
         are_lines: bool = False,
     ) -> None:
-        self._are_lines = are_lines
+        self._checks, self._are_lines = checks, are_lines
         self._encoders, self._skips_blank = encoders, skips_blank or separator is not None
         self._producer, self._headers, self._partition = producer, tuple(headers), partition
         self._key, self._separator, self._empty_as_null = key, separator, empty_as_null
@@ -128,6 +133,7 @@ class RecordSource:
                 for number, line in enumerate(lines, first)
                 if not self._skips_blank or line.strip() or (self._separator and self._separator in line)
             ),
+            self._checks,
         )
 
     def _encoded(self, record: Record, number: int) -> Record:
@@ -177,22 +183,34 @@ def _without_separator(line: int, separator: bytes) -> BadLine:
     return BadLine(line, f"has no {separator.decode('utf-8', 'replace')!r} after its key")
 
 
-async def send_records(producer: Producer, numbered: Iterable[tuple[int, Record, int | None]]) -> None:
+async def send_records(
+    producer: Producer, numbered: Iterable[tuple[int, Record, int | None]], checks: KeyChecks | None = None
+) -> None:
     """Send (line number, record, partition) tuples in batches.
 
     If the partition is None, the record's key selects it. All such records without a key go to the same partition.
+    Without `checks`, the producer must have a partitioner. If `checks` refuses a tombstone, none of the records is sent.
     """
     by_partition: dict[int, tuple[list[Record], list[int]]] = defaultdict(lambda: ([], []))
     turn = producer.any_partition()
     for number, record, named in numbered:
         partition = named
         if partition is None:
-            if producer.partitioner is None and record.key is not None:
-                await producer.choose_partitioner()
+            if producer.partitioner is None and record.key is not None and checks is not None:
+                await checks.choose_partitioner()
             partition = turn if record.key is None else producer.partition_of(record.key)
+        if (
+            record.value is None
+            and record.key is not None
+            and checks is not None
+            and checks.doubts_tombstones
+        ):
+            checks.check_tombstone(number, record.key, is_hashed=named is None)
         records, numbers = by_partition[partition]
         records.append(record)
         numbers.append(number)
+    if checks is not None:
+        checks.announce()
     for partition, (records, numbers) in by_partition.items():
         for some in cut(list(map(size_of, records)), RECORD_OVERHEAD, producer.batch_bytes):
             await producer.send(partition, body_of(records[some], numbers[some]))

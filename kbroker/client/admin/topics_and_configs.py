@@ -38,6 +38,7 @@ from kbroker.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
+from kbroker.security.acls import Operation
 
 if TYPE_CHECKING:
     from kbroker.config.options import Option
@@ -128,6 +129,21 @@ async def describe_configs(
     if found.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         raise KafkaError(found.code, f"there is no topic {name!r}")
     raise found
+
+
+async def configs_if_permitted(cluster: Cluster, topic: str) -> list[DescribeConfigsResourceResult] | None:
+    """Return the configs of a topic, which may have just been created, or None if the user may not read them."""
+    [found] = (await cluster.retry(lambda: cluster.metadata([topic], operations=True))).topics
+    # Check the permission first, because a refused request would be audited and counted as a denial. A topic that this
+    # broker does not know yet has no authorized operations.
+    if found.topic_authorized_operations and is_denied(found, Operation.DESCRIBE_CONFIGS):
+        return None
+    try:
+        return await describe_configs(cluster, TOPIC, topic, also=NOT_YET_KNOWN)
+    except KafkaError as error:
+        if error.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            return None
+        raise
 
 
 async def describe_configs_with_defaults(

@@ -1,11 +1,13 @@
-"""Samples a topic's newest keys, so that a producer can follow the partitioner that placed them.
+"""Samples a topic's newest keys, so that a producer can follow their partitioner and their schema.
 
 A topic does not store its producers' partitioner, so its last records must tell. `partitioners.Evidence` makes the
 choice. The sampling must neither fail nor hold up a write:
 
 - It reads a small sample, with one Fetch for each of a few leaders. Only if that sample has keys that neither point to
-  murmur2 nor suffice for CRC32, it reads a larger one.
-- It reads nothing without READ on the topic, because a refused Fetch would be audited and counted as a denial.
+  murmur2 nor suffice for CRC32, or has no key with the expected schema id, it reads a larger one.
+- It looks at further leaders and partitions only if the first ones are empty.
+- It reads nothing without READ on the topic, because a refused Fetch would be audited and counted as a denial. It still
+  lists the offsets, because an empty topic has no keys that a record could miss.
 - After an error or a timeout, it judges what has arrived, and marks the evidence as late.
 
 Tombstones count only if the sample has no other keys, because a tombstone that was sent with the wrong hash does not show
@@ -35,8 +37,8 @@ from kbroker.security.acls import Operation
 
 # The longest time for which the sampling may delay the first produced record, for example if a leader hangs.
 SECONDS_MAX = 3.0
-# The limits of the sample: the leaders to query, the partitions per leader whose offsets are listed, and the non-empty
-# partitions per leader that are read.
+# The limits of the sample: the leaders to query first, the partitions per leader whose offsets are listed first, and the
+# non-empty partitions per leader that are read.
 LEADERS_MAX, ASKED_PARTITIONS_MAX, READ_PARTITIONS_MAX = 3, 100, 8
 # The size limit of one decompressed batch.
 DECOMPRESSED_BYTES_MAX = 4 << 20
@@ -52,65 +54,83 @@ class _Depth(NamedTuple):
 _SMALL, _LARGE = _Depth(16, 256 << 10), _Depth(512, 4 << 20)
 
 
-async def evidence_of(cluster: Cluster, topic: str) -> Evidence:
-    """Return the evidence in a topic's newest keys. It is empty if the topic has one partition, or may not be read."""
-    sample = _Sample(cluster, topic)
+async def sample_of(cluster: Cluster, topic: str, *, key_prefix: bytes = b"") -> Sample:
+    """Sample a topic's newest keys. If none of them begins with `key_prefix`, the larger sample is read."""
+    sample = Sample(cluster, topic)
     try:
         async with asyncio.timeout(SECONDS_MAX):
-            await sample.take()
+            await sample.take(key_prefix)
     except (TimeoutError, ClientError, KafkaError, ProtocolError):
         sample.is_late = True
-    return sample.evidence()
+    return sample
 
 
-class _Sample:
+class Sample:
     """The keys that have been read from a topic so far, each with its partition."""
 
     def __init__(self, cluster: Cluster, topic: str) -> None:
-        self._cluster, self._topic = cluster, topic
+        self._cluster, self.topic = cluster, topic
         self._partitions = 0
         self._offsets: dict[int, dict[PartitionKey, range]] = {}  # of the partitions to read, by leader
         self.values: set[tuple[bytes | None, int]] = set()
         self._tombstones: set[tuple[bytes | None, int]] = set()
+        self._may_read = True
         self.is_late = False
 
     def evidence(self) -> Evidence:
+        """Return the hashes that the keys fit."""
         found = evidence_in(self.values, self._partitions)
         if not found.keys:
             found = evidence_in(self._tombstones, self._partitions)
-        return found._replace(is_late=self.is_late)
+        return found._replace(is_late=self.is_late, is_denied=bool(self._offsets) and not self._may_read)
 
-    async def take(self) -> None:
-        [found] = (await self._cluster.metadata([self._topic], operations=True)).topics
-        self._partitions = len(found.partitions)
-        if self._partitions < 2 or is_denied(found, Operation.READ):
-            return
+    def keys(self) -> list[bytes]:
+        """Return the keys that are not empty."""
+        return [key for key, _ in self.values if key] or [key for key, _ in self._tombstones if key]
+
+    def has_key_with(self, prefix: bytes) -> bool:
+        """Return whether one of `keys()` begins with `prefix`."""
+        return any(key.startswith(prefix) for key in self.keys())
+
+    async def take(self, key_prefix: bytes) -> None:
+        """Read the small sample, and then the large one if necessary."""
+        [found] = (await self._cluster.metadata([self.topic], operations=True)).topics
+        self._partitions, self._may_read = len(found.partitions), not is_denied(found, Operation.READ)
         led: dict[int, list[int]] = defaultdict(list)
         for each in sorted(found.partitions, key=lambda each: each.partition_index):
             if each.leader_id >= 0:
                 led[each.leader_id].append(each.partition_index)
             else:
                 self.is_late = True
-        await all_of(self.begin(leader, indexes) for leader, indexes in islice(led.items(), LEADERS_MAX))
-        of_values = evidence_in(self.values, self._partitions)
-        is_undecided = of_values.partitioner == MURMUR2 and of_values.only_murmur2 <= of_values.only_crc32
-        if is_undecided and (of_values.keys or self._tombstones):
+        first = {leader: led[leader][:ASKED_PARTITIONS_MAX] for leader in islice(led, LEADERS_MAX)}
+        await all_of(self.begin(leader, indexes) for leader, indexes in first.items())
+        if not self._offsets:
+            rest = {leader: indexes[len(first.get(leader, ())) :] for leader, indexes in led.items()}
+            await all_of(self.begin(leader, indexes) for leader, indexes in rest.items() if indexes)
+        if self._is_undecided() or (self.keys() and not self.has_key_with(key_prefix)):
             await all_of(
                 self._read(leader, _LARGE)
                 for leader, offsets in self._offsets.items()
                 if any(len(each) > _SMALL.records for each in offsets.values())
             )
 
+    def _is_undecided(self) -> bool:
+        """Return whether there are keys, and more of them could settle the topic's partitioner."""
+        found = evidence_in(self.values, self._partitions)
+        is_open = found.partitioner == MURMUR2 and found.only_murmur2 <= found.only_crc32
+        return is_open and self._partitions > 1 and bool(found.keys or self._tombstones)
+
     async def begin(self, leader: int, indexes: list[int]) -> None:
         """Choose some of a leader's partitions, and read the small sample from them."""
-        tps = [(self._topic, each) for each in indexes[:ASKED_PARTITIONS_MAX]]
+        tps = [(self.topic, each) for each in indexes]
         starts, ends = await all_of(
             offsets_at(self._cluster, dict.fromkeys(tps, at)) for at in (EARLIEST, LATEST)
         )
         offsets = ((tp, range(starts[tp].offset, ends[tp].offset)) for tp in tps)
         if filled := dict(islice((each for each in offsets if each[1]), READ_PARTITIONS_MAX)):
             self._offsets[leader] = filled
-            await self._read(leader, _SMALL)
+            if self._may_read:
+                await self._read(leader, _SMALL)
 
     async def _read(self, leader: int, depth: _Depth) -> None:
         wanted = {
@@ -120,6 +140,7 @@ class _Sample:
         request = fetch_request(wanted, depth.fetch_bytes, partition_bytes=depth.fetch_bytes // 4)
         parts = (await fetch(await self._cluster.broker(leader), request)).values()
         if any(part.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED for part in parts):
+            self._may_read = False
             return
         # A response has no records if the client is throttled, or if the records are still loading from a bucket.
         self.is_late |= not any(part.records for part in parts)

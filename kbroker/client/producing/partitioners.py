@@ -22,6 +22,10 @@ CRC32_KEYS_MIN = 16
 # The keys that fit only CRC32 must also outnumber those that fit only murmur2 by this factor. A few of the latter are
 # tolerated, because they are usually left from a repair with another tool.
 CRC32_LEAD_MIN = 10
+# If more than this share of the keys fits neither hash, the topic's producers use another hash, or partitions were
+# added. An unrelated hash gives a share of at least a quarter. A few such keys are tolerated, because they were
+# usually sent to a partition by hand.
+UNFIT_SHARE_MAX = 0.1
 # The size of the cache from keys to partitions. murmur2 is slow in uncompiled Python, and keys often repeat.
 KEYS_KEPT_MAX: Final = 100_000
 
@@ -32,7 +36,9 @@ class Evidence(NamedTuple):
     keys: int = 0
     only_crc32: int = 0
     only_murmur2: int = 0
+    unfit: int = 0  # the keys that fit neither hash
     is_late: bool = False  # a part of the sample did not arrive
+    is_denied: bool = False  # the topic has records, but the user may not read them
 
     @property
     def partitioner(self) -> str:
@@ -47,8 +53,25 @@ class Evidence(NamedTuple):
         may_be_crc32 = self.only_crc32 > 0 or (self.is_late and not self.only_murmur2)
         return may_be_crc32 and self.partitioner == MURMUR2
 
+    @property
+    def fits_no_hash(self) -> bool:
+        """Whether many keys are in partitions that neither hash chooses."""
+        return self.unfit > UNFIT_SHARE_MAX * self.keys
+
+    @property
+    def may_miss_keys(self) -> bool:
+        """Whether `partitioner` is too uncertain for a tombstone, which has no effect in the wrong partition."""
+        return self.is_denied or self.is_doubtful or self.fits_no_hash
+
     def in_words(self, topic: str) -> str:
-        """Return the reason for the choice, as a clause."""
+        """Return the reason for the choice or for the doubt, as a clause."""
+        if self.is_denied:
+            return f"the keys of {topic} cannot be checked without READ on the topic"
+        if self.fits_no_hash:
+            return (
+                f"{self.unfit} of the {self.keys} newest keys of {topic} are in a partition that neither {MURMUR2} "
+                f"nor {CRC32} chooses"
+            )
         if self.is_late and not self.only_crc32:
             return f"the newest records of {topic} could not be read in time"
         return (
@@ -87,7 +110,8 @@ def evidence_in(placed: Iterable[tuple[bytes | None, int]], partitions: int) -> 
         {(key, at) for key, at in judged if partition_of(key, partitions, each) == at}
         for each in (CRC32, MURMUR2)
     )
-    return Evidence(len(judged), len(by_crc32 - by_murmur2), len(by_murmur2 - by_crc32))
+    unfit = len(judged) - len(by_crc32 | by_murmur2)
+    return Evidence(len(judged), len(by_crc32 - by_murmur2), len(by_murmur2 - by_crc32), unfit)
 
 
 def murmur2(data: bytes) -> int:

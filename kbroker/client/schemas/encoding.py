@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 import threading
 from functools import partial
+from typing import NamedTuple
 
 from kbroker.client.decoding import frames
 from kbroker.client.decoding.decoded import Origin
@@ -23,6 +24,14 @@ class _TimeIsOver(BaseException):
     """The encoding time limit was exceeded. This is a BaseException so that libraries do not catch it."""
 
 
+class Latest(NamedTuple):
+    """The version and schema id that a subject without a version stood for."""
+
+    subject: str
+    version: int
+    id: int
+
+
 class Encoder:
     """Encodes the key or value (`part`) of records with one schema. `name` is the schema's name as the user typed it."""
 
@@ -35,7 +44,9 @@ class Encoder:
         message: str,
         catalog: Catalog,
         topic: str,
+        latest: Latest | None = None,
     ) -> None:
+        self.latest = latest  # None if the user specified a version or an id
         self.part, self._goal, self._known, self._id, self._message = (
             part,
             f"the schema {name}",
@@ -66,7 +77,10 @@ class Encoder:
             raise ClientError(
                 f"the schema {text} has rules, such as encryption, which kbroker does not run. Use your own serializer"
             )
-        return cls(part, text.strip(), known, id, name.message, catalog, topic)
+        latest = None
+        if name.id is None and name.version is None and isinstance(id, int):
+            latest = Latest(name.subject, stored.version or 1, id)
+        return cls(part, text.strip(), known, id, name.message, catalog, topic, latest)
 
     def encoded(
         self,

@@ -187,9 +187,12 @@ async def _send_round(page: Page, current: _Round) -> Response:
     entries = progress.remaining(entries)
     producer = Producer(page.cluster, topic, partitioner=selected_partitioner(page))
     placing = _Placing(producer, by_key=topic != page.name)
+    is_unfinished = any(stop[partition] < end for partition, end in ends.items())
     if placing.by_key and any(entry.record.key is not None for entry in entries):
         back = address("topics", page.name, **chosen_in(page))
-        chosen = await partitioner_for(page, topic, partitions, back)
+        # Later rounds keep this round's partitioner, and may have tombstones.
+        may_delete = is_unfinished or any(entry.record.value is None for entry in entries)
+        chosen = await partitioner_for(page, topic, partitions, back, may_delete=may_delete)
         if isinstance(chosen, Response):
             return chosen
         producer.partitioner = chosen
@@ -200,7 +203,7 @@ async def _send_round(page: Page, current: _Round) -> Response:
             raise  # nothing was written, so the form can be submitted again
         return _failed(page, current._replace(progress=progress), placing, entries, error)
     progress = progress._replace(sent=progress.sent + len(entries), follows=page.change_id)
-    page.is_unfinished = any(stop[partition] < end for partition, end in ends.items())
+    page.is_unfinished = is_unfinished
     onwards = _next_preview(page, current, stop, progress, producer.partitioner or "")
     target = onwards if page.is_unfinished else address("topics", topic)
     sentence = (

@@ -7,7 +7,7 @@ from typing import Any
 from starlette.responses import Response
 
 from kbroker.client.errors import ClientError
-from kbroker.client.producing.newest_keys import evidence_of
+from kbroker.client.producing.newest_keys import sample_of
 from kbroker.client.producing.partitioners import MURMUR2, PARTITIONERS
 from kbroker.console.page import Page
 
@@ -26,23 +26,28 @@ def selected_partitioner(page: Page) -> str | None:
     return name or None
 
 
-async def partitioner_for(page: Page, topic: str, partitions: int, back: str) -> str | Response:
+async def partitioner_for(
+    page: Page, topic: str, partitions: int, back: str, *, may_delete: bool
+) -> str | Response:
     """Return the partitioner for keys that are sent to `topic`, or a page that asks for it.
 
     The automatic choice is that of `kbroker produce`. If `topic` has no keys yet, the page's own topic decides, so that
-    copies are partitioned like their originals.
+    copies are partitioned like their originals. Pass `may_delete` if the choice may apply to tombstones.
     """
     if (selected := selected_partitioner(page)) or partitions == 1:
         return selected or MURMUR2
-    judged, evidence = topic, await evidence_of(page.cluster, topic)
-    if not evidence.keys and not evidence.is_late and topic != page.name:
-        judged, evidence = page.name, await evidence_of(page.cluster, page.name)
-    if not evidence.is_doubtful:
+    judged, evidence = topic, (await sample_of(page.cluster, topic)).evidence()
+    is_unclear = evidence.may_miss_keys if may_delete else evidence.is_doubtful or evidence.fits_no_hash
+    if not (is_unclear or evidence.keys) and topic != page.name:
+        judged, evidence = page.name, (await sample_of(page.cluster, page.name)).evidence()
+        is_unclear = evidence.is_doubtful
+    if not is_unclear:
         return evidence.partitioner
     return page.render(
         "partitioner.html",
         topic=topic,
         reason=evidence.in_words(judged),
+        fits_no_hash=evidence.fits_no_hash,
         partitioners=PARTITIONERS,
         back=back,
     )

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import secrets
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from starlette.responses import Response
 
 from kbroker.client.consuming.log_reader import Kind
 from kbroker.client.decoding.decoded import Origin
-from kbroker.client.decoding.frames import with_schemas
+from kbroker.client.decoding.frames import frame_of, with_schemas
 from kbroker.client.decoding.names import PLAIN_FORMATS
 from kbroker.client.errors import ClientError
 from kbroker.client.producing.bodies import body_of
+from kbroker.client.producing.key_schemas import mismatch_of
+from kbroker.client.producing.newest_keys import sample_of
 from kbroker.client.producing.producer import Producer
 from kbroker.client.progress.dead_letters import letter_of
 from kbroker.client.search.browsing import Entry
@@ -28,6 +30,9 @@ from kbroker.console.pages.schemas import suggestions
 from kbroker.console.pages.selection import decoder_of
 from kbroker.console.submissions import digest_of
 from kbroker.protocol.record import Record
+
+if TYPE_CHECKING:
+    from kbroker.client.schemas.encoding import Latest
 
 _FORMATS = [("text", "text"), *PLAIN_FORMATS.items()]
 _TO_CONVERT = "Enter a schema with that type, or produce a new record to use another type"
@@ -138,12 +143,23 @@ async def _send_again(
     return await _send(page, topic, record, schemas, origins, entry.partition if stays else None)
 
 
-async def _encoded(page: Page, record: Record, schemas: dict[str, str], origins: dict[str, Origin]) -> Record:
+async def _check_key_schema(page: Page, topic: str, schema: Latest, *, is_tombstone: bool) -> None:
+    sample = await sample_of(page.cluster, topic, key_prefix=frame_of(schema.id))
+    mismatch = await mismatch_of(page.cluster, sample, schema)
+    if mismatch is not None and mismatch.forbids(is_tombstone=is_tombstone):
+        raise ClientError(f"the record could miss its key in {topic}, because {mismatch.reason}")
+
+
+async def _encoded(
+    page: Page, topic: str, record: Record, schemas: dict[str, str], origins: dict[str, Origin]
+) -> Record:
     for part, name in schemas.items():
         from kbroker.client.schemas.encoding import Encoder
 
         if getattr(record, part) is not None:
             encoder = await Encoder.open(page.required_catalog, part, name, page.name)
+            if part == "key" and encoder.latest is not None:
+                await _check_key_schema(page, topic, encoder.latest, is_tombstone=record.value is None)
             origin = origins.get(part)
             decoded_as = origin.type_name if origin else ""
             record = await with_schemas(
@@ -169,11 +185,11 @@ async def _send(
 ) -> Response:
     count = await page.partitions_of_target(topic)
     partition = page.integer("partition", 0, count - 1) if page.text("partition") else usual
-    record = await _encoded(page, typed, schemas, origins)
+    record = await _encoded(page, topic, typed, schemas, origins)
     back = address("topics", page.name)
     partitioner = selected_partitioner(page)
     if partition is None and record.key is not None:
-        chosen = await partitioner_for(page, topic, count, back)
+        chosen = await partitioner_for(page, topic, count, back, may_delete=record.value is None)
         if isinstance(chosen, Response):
             return chosen
         partitioner = chosen

@@ -61,7 +61,7 @@ HEADERS = st.lists(st.tuples(st.text(max_size=3), DATA), max_size=3).map(tuple)
 def test_any_record_that_consume_writes_is_read_the_same(key, value, headers, timestamp):
     line = msgspec.json.encode(document(("orders", 2), Record(7, timestamp, key, value, headers)))
 
-    record, partition = JsonSource(None, (), None, None)._read(line, 1, 0)
+    record, partition = JsonSource(None, None, (), None, None)._read(line, 1, 0)
 
     assert (2, (-1, timestamp, key, value, headers)) == (partition, record)
 
@@ -83,7 +83,9 @@ def test_any_bytes_in_a_line_of_kcat_are_read_the_same(key, value):
         value_text,
     )
 
-    assert ((-1, 5, key, value, (("h", key),)), None) == JsonSource(None, (), None, None)._read(line, 1, 0)
+    assert ((-1, 5, key, value, (("h", key),)), None) == JsonSource(None, None, (), None, None)._read(
+        line, 1, 0
+    )
 
 
 @pytest.mark.parametrize("form", [{"a": "/w==", "b": None}, [["a", "/w=="], ["b", None]]])

@@ -96,7 +96,7 @@ async def browse(cluster, topic):
 
 
 async def sample_keys(cluster, topic):
-    sample = newest_keys._Sample(cluster, topic)
+    sample = newest_keys.Sample(cluster, topic)
     await sample.begin(await cluster.leader_id(topic, 0), [0])
     return "late" if sample.is_late else [int(key) for key, _ in sample.values]
 

@@ -64,6 +64,18 @@ def test_keys_that_fit_crc32_by_chance_after_partitions_were_added_do_not_decide
 )
 def test_only_strong_evidence_leads_to_crc32(evidence, partitioner, is_doubtful):
     assert (partitioner, is_doubtful) == (evidence.partitioner, evidence.is_doubtful)
+    assert is_doubtful == evidence.may_miss_keys
+
+
+@pytest.mark.parametrize(("unfit", "may_miss_keys"), [(4, False), (5, True)])
+def test_a_few_keys_that_fit_no_hash_are_tolerated(unfit, may_miss_keys):
+    assert may_miss_keys == Evidence(40, only_murmur2=30, unfit=unfit).may_miss_keys
+
+
+@pytest.mark.parametrize("stored", [CRC32, MURMUR2])
+@pytest.mark.parametrize(("before", "after"), [(1, 2), (3, 6), (99, 100), (500, 1000)])
+def test_no_hash_is_trusted_after_partitions_were_added(stored, before, after):
+    assert evidence_in(hashed(stored, before), after).fits_no_hash
 
 
 DATA = st.none() | st.binary(max_size=5)

@@ -1,0 +1,122 @@
+"""Keeps `kbroker produce` from reporting success for records that miss the stored records of their keys.
+
+A record replaces or deletes a key only if it has the same key bytes and reaches the same partition. One sample of the
+topic's newest keys shows both the partitioner and the keys' schema. It is taken only when needed, and before any record
+with a hashed key is sent, so that the command's own keys are never the evidence.
+
+If the partitioner is uncertain, values are still sent, because they are not lost. A tombstone is refused, because it
+would have no effect.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from kbroker.client.errors import BadLine, ClientError
+from kbroker.client.producing.partitioners import CRC32, MURMUR2, PARTITIONERS, Evidence
+
+if TYPE_CHECKING:
+    from kbroker.client.cluster import Cluster
+    from kbroker.client.producing.key_schemas import Mismatch
+    from kbroker.client.producing.newest_keys import Sample
+    from kbroker.client.producing.producer import Producer
+    from kbroker.client.schemas.encoding import Latest
+
+# A proposed command has a placeholder instead of any other key, which may be binary or very long.
+_PLAIN_KEY = re.compile(rb"[\w.:@/+=-]{1,100}")
+
+
+class KeyChecks:
+    """Chooses a producer's partitioner, and refuses records that could miss their keys. `tell` prints a notice."""
+
+    def __init__(self, cluster: Cluster, producer: Producer, tell: Callable[[str], None]) -> None:
+        self._cluster, self._producer, self._tell = cluster, producer, tell
+        self._sample: Sample | None = None
+        self._evidence = Evidence()  # stays empty if the user chose the partitioner
+        self._mismatch: Mismatch | None = None
+        self._notices: list[str] = []
+        # Whether `check_tombstone` can fail. A caller with many tombstones can skip the call otherwise.
+        self.doubts_tombstones = False
+
+    async def check_schema(self, schema: Latest) -> None:
+        """Raise ClientError if the topic is compacted, and its keys do not have this schema."""
+        from kbroker.client.decoding.frames import frame_of
+        from kbroker.client.producing.key_schemas import mismatch_of
+        from kbroker.client.producing.newest_keys import sample_of
+
+        topic = self._producer.topic
+        self._sample = await sample_of(self._cluster, topic, key_prefix=frame_of(schema.id))
+        self._mismatch = mismatch = await mismatch_of(self._cluster, self._sample, schema)
+        if mismatch is None:
+            return
+        if mismatch.forbids(is_tombstone=False):
+            raise ClientError(
+                f"the records could miss their keys in the compacted topic {topic}, because {mismatch.reason}"
+            )
+        self.doubts_tombstones = True
+        self._notices.append(
+            f"warning: if {topic} is compacted, which cannot be checked without DESCRIBE_CONFIGS, the records could "
+            f"miss their keys, because {mismatch.reason}"
+        )
+
+    async def choose_partitioner(self) -> None:
+        """Give the producer the partitioner of the topic's newest keys."""
+        if self._producer.partitions > 1:
+            from kbroker.client.producing.newest_keys import sample_of
+
+            sample = self._sample or await sample_of(self._cluster, self._producer.topic)
+            self._evidence = sample.evidence()
+        self._producer.partitioner = self._evidence.partitioner
+        self.doubts_tombstones |= self._evidence.may_miss_keys
+        if notice := _notice(self._evidence, self._producer.topic):
+            self._notices.append(notice)
+
+    def check_tombstone(self, line: int, key: bytes, *, is_hashed: bool) -> None:
+        """Raise BadLine if a tombstone could miss its key. `is_hashed` is false if the user chose its partition."""
+        if self._mismatch is not None:
+            reason = self._mismatch.reason
+        elif is_hashed and self._evidence.may_miss_keys:
+            reason = f"{self._evidence.in_words(self._producer.topic)}. {self._advice(key)}"
+        else:
+            return
+        raise BadLine(line, f"is a tombstone that could miss its key, because {reason}")
+
+    def announce(self) -> None:
+        """Print the new notices. Call this after checking the tombstones, because their error gives the same reason."""
+        while self._notices:
+            self._tell(self._notices.pop(0))
+
+    def _advice(self, key: bytes) -> str:
+        shown = key.decode() if _PLAIN_KEY.fullmatch(key) else "KEY"
+        commands, who = self._cluster.commands, "run"
+        if self._evidence.is_denied:
+            commands = commands.for_administrator
+            who = f"ask an administrator to {self._cluster.commands.administrator_steps}"
+        finding = commands.line("consume", self._producer.topic, options=["-e", "-k", shown, "-f", r"%p\n"])
+        by_partition = f"To find the key's partition, {who} `{finding}`. Then pass it with --partition"
+        if self._evidence.fits_no_hash:
+            return by_partition
+        return (
+            f"{by_partition}. If you know which client writes to the topic, pass --partitioner {MURMUR2} "
+            f"({PARTITIONERS[MURMUR2]}) or --partitioner {CRC32} ({PARTITIONERS[CRC32]}) instead"
+        )
+
+
+def _notice(evidence: Evidence, topic: str) -> str:
+    reason = evidence.in_words(topic)
+    effect = "records can go to other partitions than earlier records with the same key"
+    if evidence.fits_no_hash:
+        return (
+            f"warning: using the {evidence.partitioner} partitioner, although {reason}. The topic's producers may use "
+            f"another hash, or partitions were added, so {effect}. To choose the partition, pass --partition"
+        )
+    if evidence.is_doubtful:
+        return (
+            f"warning: using the {MURMUR2} partitioner, because the topic's partitioner is unclear: {reason}. If its "
+            f"producers use {CRC32} ({PARTITIONERS[CRC32]}), {effect}. In that case, pass --partitioner {CRC32}"
+        )
+    if evidence.partitioner == CRC32:
+        return f"using the {CRC32} partitioner ({PARTITIONERS[CRC32]}), because {reason}"
+    return ""
