@@ -8,6 +8,7 @@ from kbroker.errors import StartError
 
 # The size limit for a file of users, secrets or JAAS entries. A larger file is probably the wrong file.
 FILE_BYTES_MAX = 1 << 20
+MIXED_ENCODINGS = "not a text file, or mixes several encodings: save it as UTF-8"
 _CHECK_PATH = "Check the path and its permissions"
 
 
@@ -60,5 +61,5 @@ def decode_text(data: bytes, *, errors: str = "strict", may_quote: bool = True) 
             f"not valid UTF-8 ({byte} in line {line}, possibly Latin-1 or Windows-1252): save it as UTF-8"
         ) from None
     if "\0" in text:  # PowerShell's >> appends UTF-16 to a file of any encoding
-        raise ValueError("not a text file, or mixes several encodings: save it as UTF-8")
+        raise ValueError(MIXED_ENCODINGS)
     return text

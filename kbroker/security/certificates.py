@@ -9,11 +9,11 @@ from __future__ import annotations
 import re
 import ssl
 from binascii import a2b_base64
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
+from kbroker.config.text import MIXED_ENCODINGS, decode_text
 from kbroker.security.der import Element, certificate_fields, element_at, elements, integer_at
 from kbroker.security.principals import name_at
 
@@ -33,10 +33,18 @@ _SIGNS = {_KEY_USAGE: 0x04, _NETSCAPE_TYPE: 0x07}
 
 
 def plain_pem(content: bytes) -> bytes:
-    """Convert UTF-16 content, which PowerShell's redirection writes, to UTF-8. Return other content unchanged."""
-    if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
-        return content.decode("utf-16", "replace").encode()
-    return content
+    """Convert PEM in UTF-16 or UTF-32 to UTF-8. Return other content unchanged, such as a Java store.
+
+    Raises a ValueError that completes the sentence "FILE is ..." if a block would be lost. For example, PowerShell's >>
+    appends a revocation list in UTF-16 to a file of any encoding.
+    """
+    blocks = content.replace(b"\0", b"").count(b"-----BEGIN ")
+    if content.count(b"-----BEGIN ") == blocks:
+        return content
+    plain = decode_text(content, errors="replace").encode(errors="replace")
+    if plain.count(b"-----BEGIN ") != blocks:
+        raise ValueError(MIXED_ENCODINGS)
+    return plain
 
 
 class Validity(NamedTuple):

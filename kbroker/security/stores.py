@@ -127,7 +127,10 @@ def _read(where: str, location: str, *, whole: bool) -> bytes:
             ) from None
         if len(content) > STORE_BYTES_MAX:
             raise StartError(f"{where} is larger than {STORE_BYTES_MAX >> 20} MiB. Is it the right file?")
-        content = plain_pem(content)
+        try:
+            content = plain_pem(content)
+        except ValueError as error:
+            raise StartError(f"{where} is {error}.") from None
         if whole and content.count(b"-----BEGIN ") != content.count(b"-----END "):
             raise StartError(f"{path} ends inside a PEM block. Provide the complete file.")
         parts.append(content)

@@ -574,15 +574,12 @@ def load_properties(path: Path | None, flag: str = "--command-config") -> dict[s
 
 def _read(path: Path, flag: str) -> str:
     """Return the text of a PEM file, tolerating comments in any encoding."""
-    from kbroker.config.text import decode_text
+    from kbroker.security.certificates import plain_pem
 
-    data = read_file(path, flag)
     try:
-        return decode_text(data, errors="replace")
+        return plain_pem(read_file(path, flag)).decode("utf-8-sig", "replace")
     except ValueError as error:
-        if b"-----BEGIN" in data.replace(b"\0", b""):
-            raise ClientError(f"{flag} {path} is {error}") from None
-        return ""  # a binary file, which the caller reports as not PEM
+        raise ClientError(f"{flag} {path} is {error}") from None
 
 
 def read_file(path: Path, flag: str) -> bytes:

@@ -56,11 +56,13 @@ def replace(path: Path, content: bytes) -> None:
 
 
 def read(path: Path) -> bytes:
-    """Return a file's content, with UTF-16 converted to UTF-8. Raises Failure if it is unreadable or too large."""
+    """Return a file's content, with PEM converted to UTF-8. Raises Failure if it is unreadable or too large."""
     try:
         return plain_pem(read_small(str(path), bytes_max=FILE_BYTES_MAX))
     except StartError as error:
         raise Failure(printable(str(error))) from None
+    except ValueError as error:
+        raise Failure(printable(f"{path} is {error}")) from None
 
 
 def _fill(handle: int, content: bytes) -> None:

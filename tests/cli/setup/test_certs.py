@@ -11,6 +11,7 @@ import pytest
 
 from kbroker.cli.setup.store import create_authority
 from kbroker.config import Settings
+from kbroker.errors import StartError
 from tests.support.tls import build_server_context, shake_hands, strict
 
 pytestmark = pytest.mark.slow
@@ -190,10 +191,19 @@ def test_an_rsa_authority_made_by_openssl_can_issue(certs):
     assert ("broker", "bob") == handshake("bob.pem", trusted="ca.pem")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 def test_files_that_were_saved_on_windows_are_read(certs, encoding):
     for name in ("broker.pem", "ca.pem"):
         Path(name).write_text(Path("certs", name).read_text(), encoding=encoding, newline="\r\n")
 
     assert "CN=broker" == certs("show", "broker.pem").rows[0][2]
     assert ("broker", "alice") == handshake(server="broker.pem", trusted="ca.pem")
+
+
+@pytest.mark.parametrize("encodings", [("utf-8", "utf-16"), ("utf-16", "utf-8")])
+def test_a_file_with_blocks_in_two_encodings_is_refused_instead_of_read_in_part(certs, encodings):
+    Path("ca.pem").write_bytes(b"".join(map(Path("certs", "ca.pem").read_text().encode, encodings)))
+
+    assert "mixes several encodings" in " ".join(certs("show", "ca.pem", code=1).err.split())
+    with pytest.raises(StartError, match=r"ssl.truststore.location=.*ca.pem is not a text file, or mixes"):
+        handshake(trusted="ca.pem")
