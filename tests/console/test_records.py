@@ -338,7 +338,7 @@ def test_without_the_right_to_read_the_target_only_tombstones_lead_to_a_question
         guarded.produce("values", b"v", key=b"k")
         guarded.produce("deletions", b"v", None, key=b"k")
         guarded.produce("later", *[b"v"] * ROUND_RECORDS_MAX, None, key=b"k")
-        with RawClient(address_of(guarded)) as admin:
+        with RawClient(address_of(guarded.bootstrap_servers)) as admin:
             set_acls(admin, allow("WRITE", "TOPIC", "target", user="ANONYMOUS"))
         with console(guarded.bootstrap_servers, limits=PATIENT) as running:
             visitor = Visitor.with_link(running.link)

@@ -95,7 +95,10 @@ class KeyChecks:
             commands = commands.for_administrator
             who = f"ask an administrator to {self._cluster.commands.administrator_steps}"
         finding = commands.line("consume", self._producer.topic, options=["-e", "-k", shown, "-f", r"%p\n"])
-        by_partition = f"To find the key's partition, {who} `{finding}`. Then pass it with --partition"
+        by_partition = (
+            f"To find the key's partition, {who} `{finding}`. Then send each tombstone to its key's partition with "
+            "--partition"
+        )
         if self._evidence.fits_no_hash:
             return by_partition
         return (
