@@ -42,7 +42,8 @@ async def status(session: Session) -> None:
 
     The output covers brokers and their disks, unhealthy and lost partitions, rack awareness, reassignments, the
     backup, tiered storage, records that a config change has deleted, and brokers with a diverged metadata log. The
-    exit status is 1 if a partition refuses reads or writes, or if there is no controller.
+    exit status is 1 if a partition refuses reads or writes, if there is no controller, or if a broker is down
+    and you may not describe all topics.
 
     \b
     Examples:
@@ -62,7 +63,7 @@ async def status(session: Session) -> None:
         click.echo(printable(f"warning: {health.unchecked}"), err=True)
     tiering, borrowed = tier_health(found), borrowing(found)
     document: dict[str, Any] = {
-        "ok": health.ok,
+        "ok": health.ok and not health.possible_outage,
         "cluster_id": cluster.cluster_id,
         "controller": found.controller,
         "voters": None if quorum.voters is None else sorted(quorum.voters),
@@ -108,6 +109,8 @@ async def status(session: Session) -> None:
         _show_losses(document["lost_partitions"], session.commands)
     if not health.ok:
         raise Failure(health.verdict)
+    if health.possible_outage:
+        raise Failure(health.possible_outage)
 
 
 def _loss_document(loss: TopicLoss, commands: ClusterCommands) -> dict[str, Any]:

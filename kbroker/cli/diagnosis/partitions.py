@@ -39,6 +39,11 @@ def check_health(health: Health, commands: ClusterCommands = DEFAULT_CLUSTER) ->
     status = commands.line("cluster status")
     silent = {each.id for each in health.brokers if each.state == "silent"}
     findings = [_partitions(health.partitions, silent, status)]
+    if unchecked := health.unchecked_topics:
+        cure = (
+            "to check every topic, run the command as a user with DESCRIBE and DESCRIBE_CONFIGS on all topics"
+        )
+        findings.append(warning("topics", unchecked, cure))
     if down := [str(each.id) for each in health.brokers if each.state == "down"]:
         findings.append(warning("brokers", f"down: {some(down)}", "start them, and see their logs"))
     if health.fragile_topics:

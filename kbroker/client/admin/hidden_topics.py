@@ -31,13 +31,14 @@ async def undescribable(cluster: Cluster, names: Sequence[str]) -> list[str]:
     ]
 
 
-async def can_hide_topics(cluster: Cluster) -> bool:
+async def can_hide_topics(cluster: Cluster, *, may_list_acls: bool = True) -> bool:
     """Return whether the ACLs keep this user from describing some topic name.
 
-    The names that the ACLs mention are checked only if the user has DESCRIBE on the cluster.
+    The names that the ACLs mention are checked only if the user has DESCRIBE on the cluster. Pass
+    `may_list_acls=False` if the user is known not to have it, because the refused request would be audited.
     """
     try:
-        found = await acls.describe(cluster, [AclFilter(resource=Resource.TOPIC)])
+        found = await acls.describe(cluster, [AclFilter(resource=Resource.TOPIC)]) if may_list_acls else []
     except KafkaError:  # usually because the cluster has no authorizer
         found = []
     names = {each.name for each in found if re.fullmatch(r"[A-Za-z0-9._-]+", each.name)}

@@ -142,7 +142,10 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
     # `undescribable` below distinguishes the two cases.
     unlisted = {topic for disk in disks.values() for topic, _ in disk.sizes}
     unlisted -= {each.name for each in response.topics}
-    unseen = frozenset(() if quorum.is_denied else registered.keys() - disks.keys())
+    # Before version 4.0, Kafka lists a stopped broker only as a replica.
+    hosts = {id for topic in response.topics for each in topic.partitions for id in each.replica_nodes}
+    unseen = frozenset({*registered, *hosts} - disks.keys())
+    may_hide = bool(unseen) and await can_hide_topics(cluster, may_list_acls=not quorum.is_denied)
     return Survey(
         members=dict(sorted(registered.items())),
         topics=sorted(response.topics, key=lambda topic: topic.name or ""),
@@ -157,7 +160,7 @@ async def survey(cluster: Cluster, *, with_plan: bool = False) -> Survey:
         saturations={node: each.saturation for node, each in refusals.items() if each.saturation},
         disks=disks,
         hidden_topics=frozenset(await undescribable(cluster, sorted(unlisted))),
-        unseen_brokers=unseen if unseen and await can_hide_topics(cluster) else frozenset(),
+        unseen_brokers=unseen if may_hide else frozenset(),
         moves=moves or {},
         plan=plan or DescribeMovesResponse(),
         backups=[each for each in backups.values() if each.url],

@@ -22,6 +22,7 @@ NO_MAJORITY_CURE = (
     "brokers (docs/lost-majority.md)"
 )
 _FORK_KINDS = {1: "recovery", 2: "restore", 3: "drill"}
+_UNCHECKED_QUORUM = "the voters and disks cannot be checked without DESCRIBE on the cluster"
 _REPLACED = (
     "it has a metadata log from before `kbroker recover` was run. Stop this broker. If a broker with the "
     "same id has since been started on a new disk, do not use the old disk again. Otherwise remove the "
@@ -193,7 +194,24 @@ class Health:
     @property
     def unchecked(self) -> str | None:
         """A message about the checks that were skipped for missing permissions, or None if all checks ran."""
-        return self._unchecked(self._survey.members.keys())
+        gaps = [_UNCHECKED_QUORUM if self._survey.quorum.is_denied else None, self.unchecked_topics]
+        return "; ".join(filter(None, gaps)) or None
+
+    @property
+    def unchecked_topics(self) -> str | None:
+        """A message about the topics that missing permissions kept from being checked, or None."""
+        return self._unchecked_topics([each.id for each in self.brokers])
+
+    @property
+    def possible_outage(self) -> str | None:
+        """A message if a broker is down while topics are hidden from the user, whose partitions may be offline."""
+        absent = [f"broker {each.id} is {each.state}" for each in self.brokers if each.id not in self._up]
+        if not absent or not (self._survey.unseen_brokers or self._survey.hidden_topics):
+            return None
+        return (
+            f"{some(absent)}, and topics that you may not describe can be offline. To check them, you need "
+            "DESCRIBE on all topics"
+        )
 
     @property
     def demotions(self) -> list[tuple[int, str]]:
@@ -395,14 +413,14 @@ class Health:
             return "the voters would have no majority"
         if partitions:
             return f"{some(partitions)} would refuse writes"
-        return self._unchecked([id])
+        return _UNCHECKED_QUORUM if self._survey.quorum.is_denied else self._unchecked_topics([id])
 
-    def _unchecked(self, brokers: Collection[int]) -> str | None:
-        """Return a message about the checks on these brokers that missing permissions prevent, or None."""
+    def _unchecked_topics(self, brokers: Collection[int]) -> str | None:
+        """Return a message about the topics on these brokers that missing permissions keep from being checked, or None."""
         survey = self._survey
-        if survey.quorum.is_denied:
-            return "the voters and disks cannot be checked without DESCRIBE on the cluster"
         topics = {topic for id, disk in survey.disks.items() if id in brokers for topic, _ in disk.sizes}
+        if survey.quorum.is_denied:  # no broker has listed its topics
+            topics = set(survey.min_in_sync)
         hidden = topics & survey.hidden_topics
         unread = {topic for topic in topics if survey.min_in_sync.get(topic, MinInSync()).is_denied}
         gaps = [
@@ -410,10 +428,11 @@ class Health:
             for names, right in ((hidden, "DESCRIBE"), (unread, "DESCRIBE_CONFIGS"))
             if names
         ]
-        gaps += [
-            f"broker {id} may hold topics that cannot be checked without DESCRIBE on all topics"
-            for id in sorted(survey.unseen_brokers.intersection(brokers))
-        ]
+        if unseen := [str(id) for id in sorted(survey.unseen_brokers.intersection(brokers))]:
+            gaps.append(
+                f"{'brokers' if unseen[1:] else 'broker'} {some(unseen)} may hold topics that cannot be checked "
+                "without DESCRIBE on all topics"
+            )
         return "; ".join(gaps) or None
 
 

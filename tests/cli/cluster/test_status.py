@@ -10,7 +10,7 @@ from kbroker.cli.terminal import questions
 from kbroker.cli.terminal.questions import Caller
 from kbroker.client import cluster as client
 from kbroker.testing import Broker, Cluster
-from tests.cli.conftest import LIMIT_S, on_terminal, status_when
+from tests.cli.conftest import LIMIT_S, checks, on_terminal, status_when
 from tests.support import inside
 from tests.support.acls import AUTHORIZER, PASSWORD
 from tests.support.console import Visitor, console
@@ -235,13 +235,19 @@ def test_no_broker_may_stop_for_a_user_who_cannot_check_its_topics(cli):
         eventually(is_named)
 
 
-def test_status_and_the_console_warn_that_a_stopped_broker_may_hold_hidden_topics(cli):
+def test_status_fails_and_the_console_warns_if_a_stopped_broker_may_hold_hidden_topics(cli):
     with Cluster(3, config=AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as guarded:
         there = ("-b", guarded[0].bootstrap_servers)
         gap = "broker 2 may hold topics that cannot be checked without DESCRIBE on all topics"
 
         def warnings():
-            return cli("cluster", "status", *there).err
+            done = cli("cluster", "status", "-o", "json", *there, code=None)
+            is_blind = gap in done.err
+            assert (int(is_blind), not is_blind) == (done.code, done.json["ok"])
+            assert is_blind == (
+                "topics that you may not describe can be offline" in " ".join(done.err.split())
+            )
+            return done.err
 
         cli("acl", "allow", "ANONYMOUS", "all", "--topic", "*", *there)
         guarded.stop(2)
@@ -258,6 +264,24 @@ def test_status_and_the_console_warn_that_a_stopped_broker_may_hold_hidden_topic
 
         cli("acl", "allow", "bob", "describe", "--topic", "*", *there)
         eventually(lambda: gap in warnings(), "the warning for a missing wildcard")
+
+        cli("acl", "allow", "ANONYMOUS", "alter", "--cluster", *there)
+        cli("acl", "deny", "ANONYMOUS", "describe", "--cluster", *there)
+        gap = "DESCRIBE on the cluster; brokers 0, 1, 2 may hold topics"
+        eventually(lambda: gap in cli("cluster", "status", *there, code=1).err, "no DESCRIBE on the cluster")
+
+
+def test_hidden_topics_are_only_a_warning_of_status_and_doctor_while_all_brokers_run(cli):
+    with inside.Broker(config=AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}) as guarded:
+        there = ("-b", guarded.bootstrap_servers)
+        guarded.produce("hidden", b"v")
+        assert "topics" not in checks(cli("doctor", *there))
+
+        cli("acl", "allow", "bob", "describe", "--topic", "hidden", *there)
+
+        gap = "hidden cannot be checked without DESCRIBE on the topic"
+        assert ("warning", gap) == checks(cli("doctor", *there))["topics"][:2]
+        assert f"warning: {gap}\n" in cli("cluster", "status", *there).err
 
 
 def test_a_terminal_gets_one_line_for_many_partitions_with_one_cause(cli, process, monkeypatch):

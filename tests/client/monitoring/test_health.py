@@ -46,6 +46,27 @@ def test_a_partition_has_its_condition_and_the_reason(judged, condition, reason,
 
 
 @pytest.mark.parametrize(
+    "facts, absent",
+    [
+        ({"down": [3]}, None),
+        ({"unseen_brokers": frozenset({3})}, None),
+        ({"down": [3], "unseen_brokers": frozenset({3})}, "broker 3 is down"),
+        ({"silent": {3}, "hidden_topics": frozenset({"hidden"})}, "broker 3 is silent"),
+    ],
+)
+def test_an_outage_is_possible_if_a_broker_is_absent_and_topics_are_hidden(facts, absent):
+    outage = health([0, 1, 2], [0, 1, 2], **facts).possible_outage
+
+    assert absent == (outage and outage.partition(",")[0])
+
+
+def test_unread_configs_are_named_without_the_right_to_describe_the_cluster():
+    survey = Survey({}, [], Quorum(is_denied=True), min_in_sync={"t": MinInSync(is_denied=True)})
+
+    assert "t cannot be checked without DESCRIBE_CONFIGS on the topic" == Health(survey).unchecked_topics
+
+
+@pytest.mark.parametrize(
     "judged, may_stop",
     [
         (health([0, 1, 2], [0, 1, 2]), [0, 1, 2, 3]),
