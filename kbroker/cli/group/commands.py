@@ -181,6 +181,7 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
     from kbroker.cli.advice.fixes import say
     from kbroker.client.admin.groups import delete_group
     from kbroker.client.tasks import in_portions, or_error
+    from kbroker.client.trash.undo import group_restores
     from kbroker.errors import KafkaError
 
     async with session.cluster() as cluster:
@@ -191,35 +192,18 @@ async def delete(session: Session, groups: tuple[str, ...]) -> None:
             refusals = {}
         names = [name for name in groups if name not in refusals]
         results = await in_portions(lambda name: or_error(delete_group(cluster, name)), names)
-        kept = await _kept_in_trash(
-            cluster, [name for name, error in zip(names, results, strict=True) if not error]
-        )
-    deleted, failed = [], [f"{name}: {why}" for name, why in refusals.items()]
+        deleted = [name for name, error in zip(names, results, strict=True) if not error]
+        restores = await group_restores(cluster, deleted, session.commands)
+    failed = [f"{name}: {why}" for name, why in refusals.items()]
     for name, result in zip(names, results, strict=True):
         if isinstance(result, KafkaError):
             failed.append(f"{name}: {say(result)}")
-        else:
-            deleted.append(name)
     if deleted or session.json:
         session.done(f"deleted {', '.join(deleted)}", {"deleted": deleted})
-    if kept:
-        undo = session.commands.line("trash restore", *kept, options=("--group",))
+    for undo in restores:
         click.echo(printable(f"to undo this, run: {undo}"), err=True)
     if failed:
         raise Failure(printable("; ".join(failed)))
-
-
-async def _kept_in_trash(cluster: Cluster, deleted: list[str]) -> list[str]:
-    """Return the deleted groups whose offsets the brokers have kept. A failure here must not fail the deletion."""
-    from kbroker.client.errors import ClientError
-    from kbroker.client.trash.offsets import kept_groups
-    from kbroker.errors import KafkaError
-
-    try:
-        kept = await kept_groups(cluster, deleted) if deleted else set()
-    except (KafkaError, ClientError):
-        return []
-    return [name for name in deleted if name in kept]
 
 
 async def _ask_to_delete(session: Session, cluster: Cluster, names: Sequence[str]) -> dict[str, str]:

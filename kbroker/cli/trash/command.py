@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
 from uuid import UUID
 
 import click
@@ -91,25 +90,24 @@ async def list_(session: Session) -> None:
       kbroker trash list
     """
     from kbroker.bucket.restore.points import time_text
-    from kbroker.cli.trash import groups
-    from kbroker.client.trash.entries import restorable
+    from kbroker.client.trash.listing import trash_rows
 
     async with session.cluster() as cluster:
-        rows: list[dict[str, Any]] = [
-            {
-                "topic": each.name,
-                "kind": "topic" if each.is_deleted else "records",
-                "time": time_text(each.deleted_ms),
-                "until": time_text(each.until_ms) if each.until_ms else None,
-                "offsets": each.offsets,
-                "bytes": each.size_bytes,
-                "missing": each.incomplete,
-                "id": uuid_text(each.id),
-            }
-            for each in await restorable(cluster)
-        ]
-        rows += await groups.rows(cluster)
+        found = await trash_rows(cluster)
         name_silent_brokers(cluster)
+    rows = (
+        {
+            "topic": each.name,
+            "kind": each.kind,
+            "time": time_text(each.deleted_ms),
+            "until": time_text(each.until_ms) if each.until_ms else None,
+            "offsets": each.offsets,
+            "bytes": each.size_bytes,
+            "missing": each.incomplete,
+            "id": uuid_text(each.id),
+        }
+        for each in found
+    )
     session.show(ENTRIES, rows)
 
 

@@ -1,4 +1,4 @@
-"""The steps of `kbroker trash list`, `restore --group` and `purge --group` for deleted groups.
+"""The steps of `kbroker trash restore --group` and `purge --group` for deleted groups.
 
 A restore commits the saved offsets as any client would, so the group's ACLs apply. It commits an offset only to the very
 topic that it was committed to, because the same offset means another record in a new topic of the same name.
@@ -38,23 +38,6 @@ class _Plan(NamedTuple):
     valid: dict[PartitionKey, SavedPartitionOffset]
     recreated: dict[PartitionKey, int]
     deleted: dict[PartitionKey, int]
-
-
-async def rows(cluster: Cluster) -> list[dict[str, Any]]:
-    """Return the rows of `kbroker trash list` for the deleted groups, newest first."""
-    return [
-        {
-            "topic": each.name,
-            "kind": "group",
-            "time": time_text(each.deleted_ms),
-            "until": time_text(each.until_ms),
-            "offsets": sum(len(topic.partitions) for topic in each.topics),
-            "bytes": None,
-            "missing": [],
-            "id": uuid_text(each.id),
-        }
-        for each in await deleted_groups(cluster)
-    ]
 
 
 async def _entries(cluster: Cluster, names: list[str]) -> dict[str, list[DeletedGroup]]:

@@ -7,7 +7,7 @@ if some broker vouches for each partition of `__consumer_offsets`, and no broker
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -145,21 +145,28 @@ def _add_to_reports(pages: list[DescribeSavedOffsetsResponse], reports: Mapping[
 
 async def deleted_groups(cluster: Cluster, names: Collection[str] | None = None) -> list[DeletedGroup]:
     """Return the deleted groups with these names, or all, newest first. The list is empty if the cluster has no trash."""
-    found: dict[tuple[int, str], DeletedGroup] = {}
-    for pages in (await _ask_all(cluster, groups=list(names or ()), all_groups=names is None)).values():
-        for page in pages:
-            for each in page.entries:
-                until_ms = each.deleted_ms + page.group_keep_ms
-                found[each.deleted_ms, each.group_id] = DeletedGroup(
-                    each.group_id, each.deleted_ms, until_ms, each.topics, each.hides_topics
-                )
+    told = await _ask_all(cluster, groups=list(names or ()), all_groups=names is None)
+    return _groups_in(page for pages in told.values() for page in pages)
+
+
+async def kept_groups(cluster: Cluster, names: Collection[str]) -> list[DeletedGroup]:
+    """Return one broker's deleted groups with these names, newest first. Every running broker has a copy."""
+    return _groups_in(await _pages(cluster, ANY_BROKER, groups=list(names)))
+
+
+def _groups_in(pages: Iterable[DescribeSavedOffsetsResponse]) -> list[DeletedGroup]:
+    found = {
+        (each.deleted_ms, each.group_id): DeletedGroup(
+            each.group_id,
+            each.deleted_ms,
+            each.deleted_ms + page.group_keep_ms,
+            each.topics,
+            each.hides_topics,
+        )
+        for page in pages
+        for each in page.entries
+    }
     return [found[key] for key in sorted(found, reverse=True)]
-
-
-async def kept_groups(cluster: Cluster, names: Collection[str]) -> set[str]:
-    """Return those of the groups that one broker has in its trash. Every running broker has a copy, so one is enough."""
-    pages = await _pages(cluster, ANY_BROKER, groups=list(names))
-    return {each.group_id for page in pages for each in page.entries}
 
 
 async def purge_groups(cluster: Cluster, until_ms: Mapping[str, int]) -> dict[str, KafkaError]:

@@ -24,7 +24,7 @@ from kbroker.client.preview.deletions import LOOKUP_SECONDS, named
 from kbroker.client.routing import ANY_BROKER
 from kbroker.client.trash.deletions import Outlook, outlooks, restore_command
 from kbroker.client.trash.entries import Entry, trash_of
-from kbroker.client.trash.offsets import deleted_groups
+from kbroker.client.trash.offsets import kept_groups
 from kbroker.config.topics import TRASH_KEEP_MS
 from kbroker.config.units import amount_text
 from kbroker.model import is_repartition_topic
@@ -157,15 +157,27 @@ async def undo_group(cluster: Cluster, forecast: Forecast, name: str, commands: 
     """Return the command that restores a deleted group."""
     if not forecast.keep_time:
         return Undo([])
-    if not (entries := await try_lookup(cluster, deleted_groups(cluster, [name]), LOOKUP_SECONDS)):
-        return Undo([], _unconfirmed("the group's offsets", commands))
-    return Undo(
-        [
-            restore_command(
-                commands, name, topic_id=entries[0].id if entries[1:] else None, options=["--group"]
-            )
-        ]
-    )
+    lines = await group_restores(cluster, [name], commands)
+    return Undo(lines, "" if lines else _unconfirmed("the group's offsets", commands))
+
+
+async def group_restores(cluster: Cluster, deleted: Sequence[str], commands: ClusterCommands) -> list[str]:
+    """Return the commands that restore those of the deleted groups that the trash has.
+
+    Only a name with several entries gets its own command.
+    """
+    kept = await try_lookup(cluster, kept_groups(cluster, deleted), LOOKUP_SECONDS) if deleted else []
+    ids = defaultdict(list)
+    for each in kept or ():
+        ids[each.name].append(each.id)
+    lines = [
+        restore_command(commands, name, topic_id=ids[name][0], options=["--group"])
+        for name in deleted
+        if len(ids[name]) > 1
+    ]
+    if plain := [name for name in deleted if len(ids[name]) == 1]:
+        lines.insert(0, restore_command(commands, *plain, options=["--group"]))
+    return lines
 
 
 def _not_final(forecast: Forecast, names: Iterable[str]) -> list[str]:

@@ -1,5 +1,6 @@
 """`kbroker trash` for deleted groups, and the group offsets that a topic's restore reads."""
 
+import re
 import shlex
 
 import pytest
@@ -278,3 +279,13 @@ def test_a_topic_restore_waits_for_a_coordinator(cli, broker, monkeypatch):
 
     assert 2 == len(asked)
     assert OFFSETS == committed(broker)
+
+
+def test_the_command_that_a_second_deletion_shows_restores_that_deletion(cli, broker):
+    cli("group", "delete", "g", "--yes")
+    commit(broker, {("u", 0): 0}, "g")
+
+    [undo] = re.findall("to undo this, run: kbroker (.*)", cli("group", "delete", "g", "--yes").err)
+
+    cli(*shlex.split(undo))
+    assert {("u", 0): 0} == committed(broker)
