@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -21,12 +22,13 @@ from kbroker.cli.terminal.output import (
     printable,
     prints,
 )
-from kbroker.client.admin.position_text import AS_A_TIME, LIKE_A_TIME_FROM
+from kbroker.client.admin.position_text import AS_A_TIME, LIKE_A_TIME_FROM, text_of
 from kbroker.client.admin.positions import BEGINNING, END, Position
 from kbroker.client.progress.resets import (
     NoSuchGroup,
     NothingCommitted,
     Reset,
+    Target,
     check_topics,
     effect_of_move,
     plan_reset,
@@ -80,6 +82,12 @@ DELETED_OFFSETS = Table(
 @positions.where_option("--to", help=f"The new position: {positions.HELP}.")
 @click.option("--by", "shift", type=int, metavar="N", help="Shift each offset by N. A negative N rewinds.")
 @click.option(
+    "--offsets",
+    multiple=True,
+    metavar="TOPIC:P=N,P=N",
+    help="Reset each listed partition P of a topic to its own offset N, in place of --topic and --to. Repeatable.",
+)
+@click.option(
     "--execute",
     is_flag=True,
     help="Apply the reset. Without this option, the command only previews the new offsets.",
@@ -104,6 +112,7 @@ async def reset_offsets(
     topics: tuple[str, ...],
     where: Position | None,
     shift: int | None,
+    offsets: tuple[str, ...],
     execute: bool,
     running: bool,
     uncommitted: str | None,
@@ -118,6 +127,7 @@ async def reset_offsets(
       kbroker group reset-offsets billing --to 1h
       kbroker group reset-offsets billing --to beginning --topic orders:0,1 --execute
       kbroker group reset-offsets billing --by -100 --execute
+      kbroker group reset-offsets billing --offsets orders:0=120,1=95 --execute
       kbroker group reset-offsets billing --topic orders:0 --to 8 --running --execute
     """
     from kbroker.cli.advice.fixes import say
@@ -126,13 +136,17 @@ async def reset_offsets(
     from kbroker.client.errors import Denied
     from kbroker.client.progress.running_resets import can_reset_running, plan_running_reset
 
-    if (where is None) == (shift is None):
+    if offsets and (topics or where is not None or shift is not None):
+        raise click.UsageError("--offsets cannot be used with --topic, --to or --by")
+    if not offsets and (where is None) == (shift is None):
         raise click.UsageError("specify either --to WHERE or --by N")
+    exact = _offsets_in(offsets)
+    topics += tuple(f"{topic}:{partition}" for topic, partition in exact)
     if uncommitted and not running:
         raise click.UsageError("--uncommitted requires --running")
     outcome = None
     async with session.cluster() as cluster:
-        plan = await _plan(cluster, group, topics, where or shift or 0)
+        plan = await _plan(cluster, group, topics, exact or where or shift or 0)
         try:
             await check_topics(cluster, group, plan.new)
         except Denied as error:
@@ -145,13 +159,13 @@ async def reset_offsets(
                     cluster,
                     group,
                     plan,
-                    is_shift=where is None,
+                    is_shift=shift is not None,
                     uncommitted=_UNCOMMITTED.get(uncommitted or ""),
                 )
-            elif plan.has_members and where and await can_reset_running(cluster, group, plan):
+            elif plan.has_members and shift is None and await can_reset_running(cluster, group, plan):
                 plan = plan._replace(obstacle=f"{plan.obstacle}, or add --running to reset it while they run")
-        if where and plan.uncommitted:
-            choices = choices_for_uncommitted(cluster, group, topics, where, execute=execute)
+        if plan.uncommitted:
+            choices = choices_for_uncommitted(cluster, group, _move(topics, where, offsets), execute=execute)
             plan = plan._replace(obstacle=f"{plan.obstacle}. {choices}")
         if execute:
             if plan.obstacle is not None:
@@ -174,7 +188,31 @@ async def reset_offsets(
         click.echo(for_stderr(printable(words)), err=True)
 
 
-async def _plan(cluster: Cluster, group: str, topics: tuple[str, ...], to: Position | int) -> Reset:
+def _offsets_in(arguments: tuple[str, ...]) -> dict[PartitionKey, int]:
+    """Parse the values of --offsets."""
+    found: dict[PartitionKey, int] = {}
+    for argument in arguments:
+        topic, _, listed = argument.partition(":")
+        for pair in listed.split(","):
+            if not (match := re.fullmatch(" *([0-9]{1,10})=([0-9]{1,19}) *", pair)):
+                raise click.UsageError(
+                    f"invalid --offsets {argument!r}. Expected a form such as orders:0=120,1=95"
+                )
+            if found.setdefault((topic, int(match[1])), int(match[2])) != int(match[2]):
+                raise click.UsageError(
+                    f"--offsets has two offsets for partition {match[1]} of {topic!r}. Remove one"
+                )
+    return found
+
+
+def _move(topics: tuple[str, ...], where: Position | None, offsets: tuple[str, ...]) -> list[str]:
+    """Return the options that request the same move again."""
+    if where is None:
+        return [word for each in offsets for word in ("--offsets", each)]
+    return [*(word for topic in topics for word in ("--topic", topic)), "--to", text_of(where)]
+
+
+async def _plan(cluster: Cluster, group: str, topics: tuple[str, ...], to: Target) -> Reset:
     """Plan the reset, and warn if it creates the group."""
     from kbroker.client.preview.unknown_names import group_ids
 

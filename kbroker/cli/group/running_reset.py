@@ -9,8 +9,6 @@ import click
 
 from kbroker.cli.common import Failure
 from kbroker.cli.terminal.output import printable
-from kbroker.client.admin.position_text import text_of
-from kbroker.client.admin.positions import Position
 from kbroker.client.cluster import Cluster
 from kbroker.client.progress.reset_outcomes import Outcome, outcome_of
 from kbroker.client.progress.resets import Reset
@@ -21,12 +19,12 @@ from kbroker.text.sizes import duration_text
 POLL_SECONDS = 0.25
 
 
-def choices_for_uncommitted(
-    cluster: Cluster, group: str, topics: Sequence[str], where: Position, *, execute: bool
-) -> str:
-    """Propose the two commands that make the requested move, and also give the uncommitted partitions an offset."""
-    options = [word for topic in topics for word in ("--topic", topic)]
-    options += ["--to", text_of(where), "--running", *["--execute"] * execute]
+def choices_for_uncommitted(cluster: Cluster, group: str, move: Sequence[str], *, execute: bool) -> str:
+    """Propose the two commands that make the requested move, and also give the uncommitted partitions an offset.
+
+    `move` has the options that request the move.
+    """
+    options = [*move, "--running", *["--execute"] * execute]
     to_start, to_end = (
         cluster.commands.line("group reset-offsets", group, options=[*options, "--uncommitted", position])
         for position in ("beginning", "end")

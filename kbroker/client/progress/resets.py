@@ -15,6 +15,8 @@ from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import PartitionKey
 from kbroker.security.acls import Operation
 
+Target = Position | Mapping[PartitionKey, int] | int
+
 IDLE_STATES = ("Empty", "Dead")
 SHARE_GROUP_REPEATS = (
     "a reset of a share group discards its acknowledgements, so all records from the new offset onward are "
@@ -62,9 +64,9 @@ def effect_of_move(old: int | None, new: int) -> str:
 
 
 async def plan_reset(
-    cluster: Cluster, group: str, wanted: Sequence[PartitionKey] | None, to: Position | int
+    cluster: Cluster, group: str, wanted: Sequence[PartitionKey] | None, to: Target
 ) -> Reset:
-    """Plan a reset to a position, or a shift by a number of offsets.
+    """Plan a reset to a position, to an offset for each partition, or a shift by a number of offsets.
 
     If `wanted` is None, reset all committed partitions except a streams group's repartition topics. The application
     refills those topics from its input, so it would process their records twice.
@@ -72,7 +74,7 @@ async def plan_reset(
     old = {tp: each.offset for tp, each in (await committed(cluster, group)).items()}
     described = await _described(cluster, group)
     is_new, notices = described.group_state == DEAD, []
-    if is_new and (wanted is None or not isinstance(to, Position)):
+    if is_new and (wanted is None or isinstance(to, int)):
         raise NoSuchGroup(f"there is no group {group!r}")
     if wanted is None:
         spared = {topic for topic, _ in old}.intersection(described.repartition_topics or ())
@@ -89,7 +91,7 @@ async def plan_reset(
         asked = {} if to.offset is None else dict.fromkeys(wanted, to.offset)
         new = await offsets_of(cluster, wanted, to)
     else:
-        asked = shifted(wanted, old, to)
+        asked = shifted(wanted, old, to) if isinstance(to, int) else dict(to)
         new = await within_logs(cluster, asked)
     if described.kind == SHARE:
         notices += [SHARE_GROUP_REPEATS, *await _notices_of_dropped_letters(cluster, group, new)]

@@ -578,3 +578,38 @@ def test_a_preview_does_not_count_as_a_change(start, reset, on_cluster):
 
     assert on_cluster not in reset(application, 3, "--running").err
     assert reset(application, 3, "--running", "--execute").err.endswith(on_cluster)
+
+
+def test_each_partition_of_a_running_group_gets_its_own_offset(cli, broker, start):
+    application = start({0: 2, 1: 5}, partitions=3, filled=3)
+    command = (
+        "group",
+        "reset-offsets",
+        application.name,
+        "--offsets",
+        f"{application.name}:0=1,1=99",
+        "--execute",
+    )
+
+    assert HINT in cli(*command, code=1).err
+    refused = cli(*command, "--running", code=1)
+    done = cli(*shlex.split(re.findall(r"`kbroker ([^`]+)`", refused.err)[1]))
+
+    assert {0: 1, 1: 5, 2: 5} == offsets_of(broker, application)
+    assert "offset 99 is after the available range" in done.err
+
+
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        ("t", "Expected a form such as"),
+        ("t:0=1,1", "Expected a form such as"),
+        ("t:0=-1", "Expected a form such as"),
+        ("t:0=1 --offsets t:0=2", "two offsets for partition 0"),
+        ("t:0=1 --to 0", "cannot be used with"),
+        ("t:0=1 --by 0", "cannot be used with"),
+        ("t:0=1 --topic t", "cannot be used with"),
+    ],
+)
+def test_offsets_that_are_invalid_or_contradict_another_option_are_refused(cli, words, problem):
+    assert problem in cli("group", "reset-offsets", "g", "--offsets", *words.split(), code=2).err
