@@ -112,6 +112,7 @@ nav:
           - Split brain and old disks: recovery.md
           - The cluster is lost: restore.md
           - A topic is deleted: deleted-topic.md
+          - Who changed what: changes.md
           - A group is stuck: stuck-group.md
           - A batch has failed: failed-batch.md
           - An upgrade failed: failed-upgrade.md

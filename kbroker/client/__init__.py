@@ -29,4 +29,5 @@ The subfolders use these connections:
   dead-lettered records.
 - `monitoring/` evaluates a cluster's health, write rates, connected clients and open transactions.
 - `preview/` decides the warnings before a change or a deletion.
+- `trash/` lists and reads what the brokers keep of deletions. `change_list/` lists who changed what, and how to revert it.
 """

@@ -240,6 +240,7 @@ ROUTES: dict[str, Route] = {
     "AlterUserScramCredentials": Route(_controller, lambda request: not request.deletions),
     # Brokers and replicas
     "DescribeCluster": Route(_any),
+    "DescribeChanges": Route(_any),
     "DescribeQuorum": Route(_any, results=TRANSIENT),
     "DescribeLogDirs": Route(_chosen_broker, results=_STORAGE_ERROR),
     "DescribeRefusals": Route(_chosen_broker),

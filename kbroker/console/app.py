@@ -25,6 +25,7 @@ from kbroker.console.once import run_once
 from kbroker.console.page import Console, Leaderless, Missing, Page, Purpose, status_of
 from kbroker.console.pages import (
     brokers,
+    changes,
     clients,
     failed_jobs,
     forwarding,
@@ -125,6 +126,7 @@ PAGES = [
     Row("/schemas/{name}/difference", schemas.compare, Use.READ, Purpose("schema get")),
     Row("/schema-ids/{name}", schemas.show_id, Use.READ, Purpose("schema get")),
     Row("/trash", trash.list_all, Use.READ, Purpose("trash list")),
+    Row("/changes", changes.list_all, Use.READ, Purpose("changes")),
     Row("/clients", clients.list_all, Use.READ, Purpose("client list")),
     Row("/users", security.users, Use.READ, Purpose("user list")),
     Row("/acls", security.acls, Use.READ, Purpose("acl list")),

@@ -182,6 +182,7 @@ def test_records_are_read_without_javascript_in_a_narrow_window(open_page, runni
         "/clients",
         "/users",
         "/acls",
+        "/changes",
         f"/topics/{topic}/configs",
         f"/topics/{topic}/records/0/60",
     ):

@@ -156,6 +156,7 @@ SCENARIOS = {
     "trash": [
         "topic delete wide t#",
         "trash list",
+        "changes -o json",
         "trash restore wide",
         # Topics are restored one after another, so that only one of them is locked at a time.
         Line("trash restore t# --no-offsets", 26.5),

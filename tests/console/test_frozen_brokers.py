@@ -91,6 +91,7 @@ def test_the_limit_of_a_page_ends_the_wait_for_a_broker_that_answers_only_metada
         fill(broker)
         for api in (
             "DescribeAcls",
+            "DescribeChanges",
             "DescribeConfigs",
             "DescribeLogDirs",
             "DescribeTrash",

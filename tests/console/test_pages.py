@@ -251,7 +251,7 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
     run_command_of(created)
 
     configs = visitor.get(created.link("Configs")).text
-    assert "Partitions 2 Groups Clients Configs Config Value Set by retention.ms " in configs
+    assert "Partitions 2 Groups Clients Configs Access Changes Config Value Set by retention.ms " in configs
     assert " 5000 5 s topic " in configs
 
 

@@ -48,6 +48,7 @@ _OPERATIONS = {
     "transaction abort": {"topic": "read", "transactional-id": "write", "cluster": "alter"},
     "cluster": {"topic": "describe", "cluster": "alter"},
     "cluster status": {"cluster": "describe"},
+    "changes": {"cluster": "describe describe-configs"},
     "client": {"topic": "describe", "cluster": "describe"},
     "user": {"cluster": "alter"},
     "user list": {"cluster": "describe"},

@@ -10,7 +10,7 @@
   of group.
 - `share_offsets` manages a share group's start offsets, and `share_retries` lists its records that wait for redelivery.
 - `acls`, `quotas`, `users` (SCRAM) and `transactions` have the calls for those resources. `topic_access` works out who
-  may read a topic.
+  may read a topic, and `acl_commands` writes the command that creates or removes an ACL.
 - `maintenance` deletes records, elects leaders and accepts data loss. `moves` asks the controller to balance replicas
   or to remove brokers.
 - `replication_factor` starts a change of the replication factor, considering racks and disk space. It uses the

@@ -40,6 +40,8 @@ group reset-offsets NAME --to earliest
 group delete-offsets NAME-FORM --topic jobs
 * group delete NAME-FORM --yes
 * trash list
+* changes
+* changes --commands
 * transaction list
 * transaction describe NAME
 transaction find-hanging

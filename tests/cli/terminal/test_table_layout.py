@@ -248,6 +248,8 @@ TABLES = [
     "cluster balance --dry-run",
     "user list",
     "acl list",
+    "acl list --topic NAME --readers",
+    "changes --limit 20",
     "quota list",
     "certs show",
     "profile list",
