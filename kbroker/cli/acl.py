@@ -182,6 +182,20 @@ def _warn_of_denial(session: Session, denial: Acl) -> None:
     click.echo(printable(warning), err=True)
 
 
+def _lockout_refusal(session: Session, caller: str, *, is_denied: bool) -> Failure:
+    if is_denied:
+        fix = "Narrow the DENY"
+    else:
+        grant = session.commands.line("acl allow", caller, "all", options=["--cluster"])
+        fix = f"The cluster is open to you only while it has no ACL, so first run `{grant}`"
+    return Failure(
+        printable(
+            f"nothing was changed, because {caller}, the current user, would lose ALTER on the cluster, and could no "
+            f"longer change ACLs. {fix}. You can also log in as a super user, or pass --force to create the ACLs anyway"
+        )
+    )
+
+
 def _add_command(permission: Permission, help: str) -> None:
     @acl.command(permission.name.lower(), help=help)
     @click.argument("user", callback=_principal)
@@ -190,6 +204,9 @@ def _add_command(permission: Permission, help: str) -> None:
     )
     @with_resources
     @host_option
+    @click.option(
+        "--force", is_flag=True, help="Create the ACLs even if you lose the permission to change ACLs."
+    )
     @remote
     @prints(ACLS)
     async def add(
@@ -198,8 +215,10 @@ def _add_command(permission: Permission, help: str) -> None:
         operations: list[Operation],
         resources: list[Named],
         hosts: tuple[str, ...],
+        force: bool,
     ) -> None:
         from kbroker.client.admin import acls
+        from kbroker.client.preview.lockouts import lockouts_by
         from kbroker.client.preview.unknown_names import unknown_in_acls
 
         addresses = [_host(host) for host in hosts or (WILDCARD,)]
@@ -211,6 +230,9 @@ def _add_command(permission: Permission, help: str) -> None:
             }
         )
         async with session.cluster() as cluster:
+            lockouts = await lockouts_by(cluster, new)
+            if lockouts.caller and not force:
+                raise _lockout_refusal(session, lockouts.caller, is_denied=lockouts.is_denied)
             # Check the names before creating the ACLs, which may revoke the caller's permission to look them up.
             unknown = await unknown_in_acls(cluster, new)
             denials = await acls.overriding_denials(cluster, new)
@@ -218,6 +240,8 @@ def _add_command(permission: Permission, help: str) -> None:
         session.show(ACLS, map(Acl.in_words, new))
         for name, finding, known in unknown:
             click.echo(printable(f"warning: {finding}{did_you_mean(name, known)}"), err=True)
+        for warning in lockouts.warnings:
+            click.echo(printable(f"warning: {warning}"), err=True)
         for denial in denials:
             _warn_of_denial(session, denial)
         readable = {each.resource for each in new if each.operation is Operation.READ}
@@ -237,7 +261,8 @@ _add_command(
     """Allow a user to perform operations on resources.
 
     A consumer needs the consume operation on its topics and on its group. `kbroker acl --help` lists the
-    operations. If the user or topic is unknown, the ACLs are still created, with a warning.
+    operations. If the user or topic is unknown, the ACLs are still created, with a warning. The command
+    refuses ACLs that would take away your own permission to change ACLs.
 
     \b
     Examples:
@@ -249,7 +274,8 @@ _add_command(
     Permission.DENY,
     """Prevent a user from performing operations on resources.
 
-    A DENY ACL overrides all ALLOW ACLs, and applies to open connections at once.
+    A DENY ACL overrides all ALLOW ACLs, and applies to open connections at once. The command refuses ACLs that would
+    take away your own permission to change ACLs.
 
     \b
     Examples:

@@ -111,6 +111,11 @@ class Connection:
         """Whether the connection can still send requests."""
         return self._failed is None
 
+    @property
+    def local_host(self) -> str:
+        """The IP address of this end of the connection. The broker sees another one behind a proxy or NAT."""
+        return str(self._writer.get_extra_info("sockname")[0])
+
     def offers(self, request: type[Message]) -> bool:
         """Return whether the broker supports the API of this request type."""
         return request.API_KEY in self.versions

@@ -210,7 +210,7 @@ def test_a_login_that_may_not_describe_the_cluster_skips_tiering_only_without_a_
     file.write_text(json.dumps({"topics": [{"name": "t", "configs": TIERED_SMALL}]}))
     options = AUTHORIZER | {"allow.everyone.if.no.acl.found": "true"}
     with with_bucket(tmp_path / "bucket", options) if has_bucket else Broker(options) as broker:
-        run(broker, "acl", "allow", "admin", "all", "--cluster")
+        run(broker, "acl", "allow", "admin", "all", "--cluster", "--force")
 
         warnings = run(broker, "apply", file, "--dev").stderr
 

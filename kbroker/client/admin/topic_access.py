@@ -36,8 +36,9 @@ from kbroker.security.acls import (
     super_users_in,
 )
 
-_AUTHORIZER, _SUPER_USERS, _OPEN = "authorizer.class.name", "super.users", "allow.everyone.if.no.acl.found"
-_OTHER_ADDRESS = ""  # a client address that matches only the host "*"
+_AUTHORIZER, _SUPER_USERS = "authorizer.class.name", "super.users"
+OPEN_BY_DEFAULT = "allow.everyone.if.no.acl.found"
+OTHER_ADDRESS = ""  # a client address that matches only the host "*"
 _NO_ADDRESS = "nowhere"  # an ACL host that matches no client
 
 
@@ -81,24 +82,32 @@ async def readers_of(
     """Return who may read the topics, or only the rows of `principal`. `acls` has the topics' ACLs of all principals."""
     if not topics:
         return Readers([], [])
-    found = [*acls, *await acl_calls.describe(cluster, [AclFilter(Resource.CLUSTER)])]
-    # An ignored ACL still closes a resource that is open by default.
-    ignored = set(await acl_calls.ignored(cluster, found))
-    found = [acl._replace(host=_NO_ADDRESS) if acl in ignored else acl for acl in found]
-    policies, gaps = await _policies(cluster)
+    found = await as_enforced(
+        cluster, [*acls, *await acl_calls.describe(cluster, [AclFilter(Resource.CLUSTER)])]
+    )
+    policies, gaps = await policies_of(cluster)
     serves_replicas = OWN_FEATURE not in (await cluster.any()).features
     rules = (TopicRules(topic, found, policies, serves_replicas=serves_replicas) for topic in topics)
     return Readers([row for each in rules for row in each.rows(principal)], gaps)
 
 
-async def _policies(cluster: Cluster) -> tuple[dict[int, Policy], list[str]]:
+async def as_enforced(cluster: Cluster, acls: Sequence[Acl]) -> list[Acl]:
+    """Return the ACLs, with a host that matches no client in those that the cluster ignores."""
+    # An ignored ACL still closes a resource that is open by default.
+    ignored = set(await acl_calls.ignored(cluster, acls))
+    return [acl._replace(host=_NO_ADDRESS) if acl in ignored else acl for acl in acls]
+
+
+async def policies_of(cluster: Cluster) -> tuple[dict[int, Policy], list[str]]:
     """Return the policy of each broker, and the reasons why some are unknown."""
 
     async def ask(node: int) -> Policy:
-        described = await describe_configs(cluster, BROKER, str(node), [_AUTHORIZER, _SUPER_USERS, _OPEN])
+        described = await describe_configs(
+            cluster, BROKER, str(node), [_AUTHORIZER, _SUPER_USERS, OPEN_BY_DEFAULT]
+        )
         # Apache Kafka lists the last two options only if they are set, and then hides their values.
         values = {each.name: None if each.is_sensitive else each.value or "" for each in described}
-        users, is_open = values.get(_SUPER_USERS, ""), values.get(_OPEN, "")
+        users, is_open = values.get(_SUPER_USERS, ""), values.get(OPEN_BY_DEFAULT, "")
         return Policy(
             None if users is None else frozenset(super_users_in(users)),
             None if is_open is None else is_open.lower() == "true",
@@ -162,15 +171,10 @@ class TopicRules:
         return [acl for each in dict.fromkeys((principal, EVERYBODY)) for acl in self._acls.get(each, ())]
 
     def _rows_of(self, principal: str) -> Iterator[Access]:
-        elsewhere = self._verdict(principal, _OTHER_ADDRESS)
+        elsewhere = self._verdict(principal, OTHER_ADDRESS)
         yield Access(self._topic, principal, WILDCARD, *elsewhere)
-        hosts = {network_of(acl.host) or address_of(acl.host) for acl in self._acls_of(principal)}
-        # In this order, a network is followed by the networks and addresses that it contains.
-        networks = sorted(filter(None, hosts), key=lambda each: (each.bits, _span(each).start, each.length))
         enclosing: list[tuple[Network, tuple[bool | None, str]]] = []
-        for at, network in enumerate(networks):
-            if (address := _address_in(network, networks[at + 1 :])) is None:
-                continue
+        for network, address in _sampled_hosts(self._acls_of(principal)):
             enclosing = [each for each in enclosing if each[0].contains(network)]
             verdict = self._verdict(principal, address)
             if verdict != (enclosing[-1][1] if enclosing else elsewhere):
@@ -205,14 +209,14 @@ class TopicRules:
         index = self._open if policy.is_open_by_default else self._closed
         grants, denials = self._deciding(principal, address)
         if allows(index, Resource.TOPIC, Operation.READ):
-            reason = grants or f"the topic has no ACLs, and {_OPEN} is true"
+            reason = grants or f"the topic has no ACLs, and {OPEN_BY_DEFAULT} is true"
             if not allows(index, Resource.TOPIC, Operation.DESCRIBE):
                 reason += ", but DESCRIBE is denied, so ordinary consumers cannot find the topic"
             return True, reason
         if self._serves_replicas and allows(index, Resource.CLUSTER, Operation.CLUSTER_ACTION):
             return True, "may fetch as a broker, with CLUSTER_ACTION on the cluster"
         if policy.is_open_by_default is None and allows(self._open, Resource.TOPIC, Operation.READ):
-            return None, f"the topic has no ACLs, so {_OPEN} decides"
+            return None, f"the topic has no ACLs, so {OPEN_BY_DEFAULT} decides"
         reason = f"{denials} overrides {grants}" if denials and grants else denials or "no ACL allows READ"
         if allows(index, Resource.CLUSTER, Operation.ALTER):
             reason += ", but may change the ACLs, with ALTER on the cluster"
@@ -227,6 +231,21 @@ class TopicRules:
             if index.operations(principal, address, Resource.TOPIC, self._topic) >> Operation.READ & 1:
                 found[acl.permission].append(_in_short(acl))
         return " and ".join(found[Permission.ALLOW]), " and ".join(found[Permission.DENY])
+
+
+def sample_addresses(acls: Iterable[Acl]) -> list[str]:
+    """Return one client address for each set of addresses that the hosts of the ACLs tell apart."""
+    return [OTHER_ADDRESS, *(address for _, address in _sampled_hosts(acls))]
+
+
+def _sampled_hosts(acls: Iterable[Acl]) -> Iterator[tuple[Network, str]]:
+    """Yield the hosts of the ACLs, each with an address that no narrower host has."""
+    hosts = {network_of(acl.host) or address_of(acl.host) for acl in acls}
+    # In this order, a network is followed by the networks and addresses that it contains.
+    networks = sorted(filter(None, hosts), key=lambda each: (each.bits, _span(each).start, each.length))
+    for at, network in enumerate(networks):
+        if (address := _address_in(network, networks[at + 1 :])) is not None:
+            yield network, address
 
 
 def _in_short(acl: Acl) -> str:

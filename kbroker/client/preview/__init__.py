@@ -7,5 +7,6 @@
 - `added_partitions` finds the groups that may skip records when partitions are added.
 - `deletions` finds what deleting a topic, its records or a group would lose, and what would prevent the deletion.
 - `expiry` finds the age at which a topic deletes a record, so that a producer can warn about old timestamps.
+- `lockouts` finds the users that new ACLs would lock out.
 - `unknown_names` detects names of groups, users and topics that may be mistyped.
 """
