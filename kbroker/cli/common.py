@@ -339,7 +339,7 @@ def confirm(target: str, question: str, kind: Question, *, yes: bool) -> None:
     """Ask for confirmation if the rules in `questions.py` require it, and abort if the change is not confirmed.
 
     `target` names what is changed, such as the cluster. `question` must begin with a verb, and say what will be lost.
-    With --yes, the question for an irreversible change is still printed, so that it appears in the script's log.
+    With --yes, the question is still printed, so that it appears in the script's log.
     """
     action = action_for(kind, yes=yes)
     if action is Action.REFUSE:
@@ -350,7 +350,7 @@ def confirm(target: str, question: str, kind: Question, *, yes: bool) -> None:
         )
     if action is Action.ASK and not agrees(f"{target}: {question}"):
         raise click.Abort
-    if yes and kind is not Question.REVERSIBLE:
+    if yes:
         click.echo(printable(f"confirmed by --yes: {question.removesuffix('?')}"), err=True)
 
 

@@ -75,12 +75,6 @@ class Change:
         return "delete" if self.step.deletes else "create" if is_new or self.step in _CREATING else "alter"
 
     @property
-    def is_hard_to_undo(self) -> bool:
-        """Whether the change deletes an entry or records, unsets a value, or adds partitions."""
-        deletes = self.step.deletes or self.needs is not None or None in self.values.values()
-        return deletes or self.step is Step.ADD_PARTITIONS
-
-    @property
     def type(self) -> str:
         """The entry's type as shown to users, such as "topic" or "acl"."""
         return _TYPES[type(self.entry)]

@@ -544,7 +544,7 @@ def test_a_change_without_effect_is_a_failure_and_nothing_is_deleted_after_it(
 def test_a_topic_that_is_created_anew_while_the_question_is_open_stays(applied, broker, shop, monkeypatch):
     applied(FILE)
 
-    def confirm(session, question, kind):
+    def confirm(session, question):
         assert ("schema registry" in session.target, f"make 1 change, deleting topic {shop}old?") == (
             True,
             question,

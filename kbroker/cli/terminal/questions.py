@@ -8,7 +8,6 @@ command look like a script, so a script on a terminal is asked too. The details 
                                  a pipe         a terminal     on a terminal         script
     ON_TERMINAL         ask      refuse         ask            proceed               proceed
     ALWAYS              ask      refuse         ask            ask                   refuse
-    REVERSIBLE          ask      proceed        ask            proceed               proceed
 
 An unattended job (see `prompt.py`) counts as a script with only stdin on a terminal, because nobody reads its output.
 
@@ -28,7 +27,6 @@ class Question(Enum):
 
     ON_TERMINAL = auto()
     ALWAYS = auto()
-    REVERSIBLE = auto()
 
 
 class Caller(IntEnum):
@@ -52,7 +50,6 @@ class Action(Enum):
 _ACTIONS = {
     Question.ON_TERMINAL: (Action.ASK, Action.REFUSE, Action.ASK, Action.PROCEED, Action.PROCEED),
     Question.ALWAYS: (Action.ASK, Action.REFUSE, Action.ASK, Action.ASK, Action.REFUSE),
-    Question.REVERSIBLE: (Action.ASK, Action.PROCEED, Action.ASK, Action.PROCEED, Action.PROCEED),
 }
 
 

@@ -99,16 +99,18 @@ def test_a_typed_command_that_cannot_ask_adds_no_partitions(piped, cli, topic, t
     assert 4 == len(cli("topic", "describe", topic).rows)
 
 
-def test_only_a_plan_that_is_hard_to_undo_needs_the_flag_at_a_prompt(
-    cli, broker, topic, tmp_path, monkeypatch
-):
+def test_every_change_of_a_plan_needs_the_flag_in_a_typed_pipe(cli, broker, topic, tmp_path, monkeypatch):
     monkeypatch.setattr("kbroker.cli.terminal.prompt.is_typed_at_prompt", lambda: True)
 
     def typed(configs, *words, code):
         (tmp_path / "f").write_text(f"prefixes: {topic}.\ntopics: [{{name: {topic}.a, configs: {configs}}}]")
         return cli(*words, tmp_path / "f", code=code).err
 
-    typed("{segment.ms: 1h}", "apply", code=0)
+    assert "needs --yes" in typed("{segment.ms: 1h}", "apply", code=1)
+    typed("{segment.ms: 1h}", "apply", "--dry-run", code=0)
+    assert f"{topic}.a" not in broker.topics()
+    typed("{segment.ms: 1h}", "apply", "--yes", code=0)
+    assert "matches the file" in typed("{segment.ms: 1h}", "apply", code=0)
     broker.produce(f"{topic}.a", "a")
 
     assert "needs --yes" in typed("{}", "apply", "--prune", code=1)
