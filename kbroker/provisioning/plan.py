@@ -33,6 +33,7 @@ from kbroker.provisioning.changes import (
 from kbroker.provisioning.commands import command_for, command_to_unset
 from kbroker.provisioning.definitions import (
     Definitions,
+    Entry,
     Group,
     Quota,
     Subject,
@@ -91,6 +92,7 @@ class _Planner:
         self._own = lockout.own_principals(state.login, state.definitions.acls) if state.login else set()
         self._commands = choices.commands
         self._plan = Plan()
+        self._pruned: list[Entry] = []
 
     def plan(self) -> Plan:
         wanted, present = self._wanted, self._state.definitions
@@ -115,6 +117,7 @@ class _Planner:
             self._prune(change)
         for change in pruning.unlisted_topics(wanted, self._state, self._plan):
             self._prune(change)
+        pruning.check_word_ends(wanted, self._pruned)
         self._note_foreign_names()
         self._note_hidden_entries()
         if self._choices.prune and (absent := [each for each in _OF_ACCESS if each not in wanted.sections]):
@@ -149,6 +152,7 @@ class _Planner:
     def _prune(self, change: Change) -> None:
         if self._choices.prune:
             self._add(change)
+            self._pruned.append(change.entry)
         else:
             label = label_of(change.entry)
             self._plan.remaining.append(

@@ -8,6 +8,7 @@ own access to the file's topics.
 Invariants:
 - Shared entries are never pruned: internal topics, and entries for the cluster, for `*` or for a default entity.
 - The client's own user and ALLOW ACLs are never pruned, and neither is a group's dead-letter topic.
+- A name that only continues a prefix's last word, as `shopping` continues `shop`, is never pruned.
 - A deletion that loses data or may widen access has the flag that it requires in `Change.needs`.
 """
 
@@ -15,7 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import product
 
 from kbroker.config.options import DEAD_LETTER_TOPIC
@@ -29,7 +30,7 @@ from kbroker.provisioning.changes import (
     limit_texts,
     some_names,
 )
-from kbroker.provisioning.definitions import Definitions, Entry, Quota
+from kbroker.provisioning.definitions import Definitions, Entry, Quota, WrongDefinition, label_of
 from kbroker.provisioning.state import State
 from kbroker.security.acls import EVERYBODY, WILDCARD, Acl, Operation, Pattern, Permission, Resource
 
@@ -133,6 +134,33 @@ def claims(wanted: Definitions, entry: Entry) -> bool:
     """Tell whether an entry, or the resource of an ACL, has one of the file's prefixes."""
     name = claimable_name(entry)
     return name is not None and wanted.claims(name)
+
+
+def check_word_ends(wanted: Definitions, pruned: Iterable[Entry]) -> None:
+    """Raise WrongDefinition if an entry matches the file's prefixes only in the middle of a word.
+
+    Such an entry probably belongs to another team. Skipping it would be wrong too, because it may be the file's own.
+    """
+    prefixes, neighbors = set(wanted.prefixes), {}
+    for entry in pruned:
+        name = claimable_name(entry) or ""
+        matching = [name[:end] for end in range(1, len(name) + 1) if name[:end] in prefixes]
+        if all(_continues_word(name, len(prefix)) for prefix in matching):
+            neighbors[label_of(entry)] = matching[-1]
+    if neighbors:
+        prefix = next(iter(neighbors.values()))
+        labels = [label for label, each in neighbors.items() if each == prefix]
+        raise WrongDefinition(
+            f"--prune would delete {some_names(labels)}, but the prefix {prefix} matches only the start of a longer "
+            f"word there. End the prefix with your names' separator, as in `{prefix}.`. To prune such a name, add its "
+            "whole word to `prefixes`",
+        )
+
+
+def _continues_word(name: str, at: int) -> bool:
+    """Return whether a word of `name` continues at this index. A capital letter starts a word, as in `shopOrders`."""
+    last, following = name[at - 1], name[at : at + 1]
+    return last.isalnum() and following.isalnum() and (last.isupper() or not following.isupper())
 
 
 def foreign_name(wanted: Definitions, entry: Entry) -> str | None:

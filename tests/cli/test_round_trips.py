@@ -233,8 +233,8 @@ def write_files(count):
         "quotas": {"quotas": each(entity={"user": "u#"}, limits={"producer_byte_rate": "1MiB"})},
         "schemas": {"schemas": each(subject="t#-value", schema='"int"', compatibility="backward")},
         "versions": {"schemas": each(subject="t#-value", schema='"long"')},
-        "no-schemas": {"prefixes": ["t"], "schemas": []},
-        "empty": {"prefixes": [*"stu"]}
+        "no-schemas": {"prefixes": [f"t{number}" for number in range(count)], "schemas": []},
+        "empty": {"prefixes": [f"{letter}{number}" for letter in "stu" for number in range(count)]}
         | {name: [] for name in ("topics", "groups", "users", "acls", "quotas")},
     }
     for name, content in files.items():

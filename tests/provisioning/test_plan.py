@@ -28,9 +28,11 @@ ADMINISTERS = [allow("ALL", "CLUSTER"), allow("ALL", "TOPIC", "shop.", prefixed=
 RATE = {"producer_byte_rate": 1.0}
 
 
-def planned(present, *, login=SUPER, sections=SECTIONS, choices=None, facts=None, **wanted):
+def planned(
+    present, *, login=SUPER, sections=SECTIONS, choices=None, facts=None, prefixes=("shop.",), **wanted
+):
     ids = {topic.name: bytes(16) for topic in present.topics}
-    file = Definitions(**wanted, prefixes=("shop.",), sections=frozenset(sections))
+    file = Definitions(**wanted, prefixes=prefixes, sections=frozenset(sections))
     state = State(present, 3, topic_ids=ids, login=login, **facts or {})
     return make_plan(file, state, choices or Choices(prune=True))
 
@@ -65,6 +67,41 @@ def test_without_the_flag_claimed_entries_stay_as_differences():
     plan = planned(entries("shop.old"), choices=Choices())
 
     assert ([], 6) == (plan.changes, len(plan.remaining))
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+def test_a_name_that_continues_the_word_of_a_prefix_is_not_pruned_in_any_section(section):
+    own, theirs = entries("shop.old"), entries("shopping.carts")
+    present = Definitions(**{section: getattr(own, section) + getattr(theirs, section)})
+
+    with pytest.raises(
+        WrongDefinition, match=r"shopping\.carts, but the prefix shop matches .* `shop\.`"
+    ) as refused:
+        planned(present, prefixes=("shop",))
+
+    assert "shop.old" not in str(refused.value)
+    assert 1 == len(planned(present, prefixes=("shop.",)).changes)
+    assert 2 == len(planned(present, prefixes=("shop", "shopping")).changes)
+    assert [] == planned(present, prefixes=("shop",), choices=Choices()).changes
+
+
+@pytest.mark.parametrize(
+    ("prefix", "pruned", "refused"),
+    [
+        ("shop", ["shop", "shop-old", "shop_old", "shopOrders"], ["shops", "shop2.orders"]),
+        ("team1", ["team1.orders", "team1Orders"], ["team10.orders"]),
+        ("SHOP", ["SHOP_ORDERS"], ["SHOPPING"]),
+        ("shop.", ["shop.orders", "shop.1"], []),
+    ],
+)
+def test_a_word_ends_at_a_separator_or_before_a_capital_letter(prefix, pruned, refused):
+    def plan(names, **wanted):
+        return planned(Definitions([Topic(name, 1, 1) for name in names]), prefixes=(prefix,), **wanted)
+
+    assert len(pruned) == len(plan(pruned + refused, topics=[Topic(name) for name in refused]).changes)
+    for name in refused:
+        with pytest.raises(WrongDefinition, match=f"would delete topic {name},"):
+            plan([*pruned, name])
 
 
 def test_other_names_and_sections_that_the_file_lacks_are_not_pruned():
