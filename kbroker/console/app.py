@@ -108,7 +108,12 @@ PAGES = [
     Row("/topics/{name}/add-partitions", topics.add_partitions, Use.CHANGE, Purpose("topic alter")),
     Row("/topics/{name}/configs", topics.configs, Use.READ, Purpose("config get")),
     Row("/topics/{name}/configure", topics.configure, Use.CHANGE, Purpose("config set")),
-    Row("/topics/{name}/empty", topics.empty, Use.CHANGE, Purpose("topic delete-records")),
+    Row(
+        "/topics/{name}/empty",
+        topics.empty,
+        Use.CHANGE,
+        Purpose("topic delete-records", derived=(topics.COUNTED_ENDS,)),
+    ),
     Row("/topics/{name}/delete", topics.delete, Use.CHANGE, Purpose("topic delete")),
     Row("/groups", groups.list_all, Use.READ, Purpose("group list")),
     Row("/groups/{name}", groups.show, Use.READ, Purpose("group describe")),

@@ -137,6 +137,15 @@ def test_a_topic_that_is_recreated_during_the_question_is_kept(cli, broker, topi
     assert [b"new"] == [each.value for each in broker.records(topic)]
 
 
+def test_records_that_arrive_during_the_question_are_not_deleted(cli, broker, topic, prompts):
+    broker.produce(topic, b"counted", partition=0)
+    prompts.meanwhile = lambda: [broker.produce(topic, b"late", partition=each) for each in (0, 1)]
+
+    cli("topic", "delete-records", topic, "--before", "end")
+
+    assert [b"late"] * 2 == [each.value for each in broker.records(topic)]
+
+
 def test_deleting_records_names_only_the_groups_that_have_not_read_them(cli, read, prompts):
     read("trimmed", trimmed_behind=2, trimmed_ahead=3)
     read("trimmed-not", trimmed_behind=5, trimmed_ahead=0)

@@ -85,7 +85,8 @@ def test_a_new_form_takes_effect_once_the_first_change_has_been_undone(
         other.submit(configure, config="retention.ms", value="7d", confirmed=1)
 
     def empty(name):
-        other.submit(f"/topics/{name}/empty", confirmed=1)
+        path = f"/topics/{name}/empty"
+        other.post(path, **hidden_fields(other.get(path)), confirmed=1)
 
     path, typed, undo = {
         "create": ("/new-topic", {"topic": new}, lambda: broker.delete_topic(new)),

@@ -10,7 +10,7 @@ from confluent_kafka import Producer
 from kbroker.config.topic_state import MIRROR_SOURCE, MirrorMark, TopicState
 from kbroker.console.tables import breakable
 from kbroker.testing import Broker, FaultyBroker
-from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, run_command_of
+from tests.support.console import LIMIT_S, PATIENT, Visitor, commit, console, hidden_fields, run_command_of
 
 pytestmark = pytest.mark.slow
 
@@ -137,13 +137,33 @@ def test_emptying_asks_first_and_keeps_the_topic_and_its_offsets(broker, visitor
     assert 403 == visitor.post(address, confirmed=1).status
     assert 2 == len(broker.records(topic))
 
-    done = visitor.follow(visitor.submit(address, confirmed=1))
+    done = visitor.follow(visitor.post(address, **hidden_fields(visitor.get(address)), confirmed=1))
 
     assert (True, []) == (f"Emptied {topic}." in done.text, broker.records(topic))
     send(b"c")
     assert [2] == [record.offset for record in broker.records(topic)]
     run_command_of(done)
     assert [] == broker.records(topic)
+
+
+def test_emptying_deletes_only_the_records_that_the_question_counted(broker, visitor, topic):
+    name = broker.create_topic(f"{topic}-wide", 3)
+    address = f"/topics/{name}/empty"
+    for partition in 0, 1:
+        broker.produce(name, "counted", partition=partition)
+    form = hidden_fields(visitor.get(address))
+    for partition in 1, 2:
+        broker.produce(name, "late", partition=partition)
+
+    for ends in "", "[1]", "[-1,-1,-1]":
+        assert (
+            "It has about 4 records"
+            in visitor.post(address, **form | {"counted_ends": ends}, confirmed=1).text
+        )
+    done = visitor.follow(visitor.post(address, **form, confirmed=1))
+
+    assert f"Emptied {name}, except for about 2 records that arrived after the question." in done.text
+    assert [b"late"] * 2 == [record.value for record in broker.records(name)]
 
 
 def test_a_topic_is_not_reported_as_emptied_while_a_later_partition_has_no_leader():
