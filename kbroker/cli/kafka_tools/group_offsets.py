@@ -21,6 +21,7 @@ from kbroker.cli.terminal.output import printable
 from kbroker.client.admin import groups, position_text
 from kbroker.client.admin.positions import BEGINNING, END, Position, offsets_of, within_logs
 from kbroker.client.cluster import Cluster
+from kbroker.client.preview.deletions import named
 from kbroker.client.progress.resets import NothingCommitted, obstacle_to_reset, shifted
 from kbroker.client.tasks import each_result
 from kbroker.config.text import decode_text
@@ -104,26 +105,41 @@ def _read_plan(path: str) -> dict[str | None, dict[PartitionKey, int]]:
         if not any(cells):
             continue
         if len(cells) not in (3, 4) or not all(cell.isdecimal() for cell in cells[-2:]):
-            raise ArgumentTypeError(f"line {line} of {path} is not [GROUP,]TOPIC,PARTITION,OFFSET")
+            raise ArgumentTypeError(
+                f"line {line} of {path} is not [GROUP,]TOPIC,PARTITION,OFFSET. Separate the fields with commas, write "
+                "the numbers with digits only, and remove any heading"
+            )
         *group, topic, partition, offset = cells
         plan.setdefault(group[0] if group else None, {})[topic, int(partition)] = int(offset)
     return plan
 
 
 def check_reset(flags: Namespace) -> None:
-    """Raise Failure unless the flags select exactly one reset target and the topics to reset.
+    """Raise Failure unless the flags select exactly one reset target, and the groups and topics that it needs.
 
     Warns if neither --execute nor --dry-run was specified.
     """
     if one_of(flags, *TARGETS) != "--from-file":
         one_of(flags, "--topic", "--all-topics")
+    elif None in flags.from_file and not _selects_one_group(flags):
+        raise Failure(
+            "nothing was reset, because the file has lines without a group, and such lines apply to only one group. "
+            "Pass exactly one --group, or write each line as GROUP,TOPIC,PARTITION,OFFSET"
+        )
     if not one_of(flags, "--execute", "--dry-run", default=""):
         warn("WARN: nothing is changed without --execute")
+
+
+def _selects_one_group(flags: Namespace) -> bool:
+    """Return whether the lines of an offsets file need no group, as in Kafka."""
+    return not flags.all_groups and len(set(flags.group)) == 1
 
 
 async def reset(cluster: Cluster, flags: Namespace, store: Store = groups.commit) -> None:
     """Print the new offsets of each group. With --execute, also save them by calling `store`."""
     names = sorted(set(flags.group))
+    if ignored := set(flags.from_file or ()) - {None, *names}:
+        warn(f"WARN: the file also has lines for {named('unselected group', ignored)}, which are ignored")
 
     async def plan(group: str) -> dict[PartitionKey, int] | str:
         return await obstacle_to_reset(cluster, group) or await _new_offsets(cluster, group, flags)
@@ -151,7 +167,7 @@ async def reset(cluster: Cluster, flags: Namespace, store: Store = groups.commit
 
 def _print_offsets(flags: Namespace, rows: list[tuple[str, str, int, int]]) -> None:
     if flags.export:
-        one_group = len(set(flags.group)) == 1 and not flags.all_groups
+        one_group = _selects_one_group(flags)
         csv.writer(sys.stdout, lineterminator="\n").writerows(row[1:] if one_group else row for row in rows)
         print()
     else:
