@@ -166,6 +166,18 @@ def test_emptying_deletes_only_the_records_that_the_question_counted(broker, vis
     assert [b"late"] * 2 == [record.value for record in broker.records(name)]
 
 
+def test_emptying_succeeds_if_more_than_the_counted_records_are_already_gone(broker, running, visitor, topic):
+    other = Visitor.with_link(running.link)
+    address = f"/topics/{topic}/empty"
+    form = hidden_fields(visitor.get(address))
+    broker.produce(topic, "deleted by somebody else")
+    other.post(address, **hidden_fields(other.get(address)), confirmed=1)
+    broker.produce(topic, "late")
+
+    assert "except for about 1 record " in visitor.follow(visitor.post(address, **form, confirmed=1)).text
+    assert [b"late"] == [record.value for record in broker.records(topic)]
+
+
 def test_a_topic_is_not_reported_as_emptied_while_a_later_partition_has_no_leader():
     limits = PATIENT | {"console.clusters:SHORT_WAIT_SECONDS": 0.2}
     with FaultyBroker() as faulty, console(faulty.bootstrap_servers, limits=limits) as running:
