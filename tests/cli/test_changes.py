@@ -3,6 +3,7 @@
 import itertools
 import re
 import subprocess
+from unittest.mock import AsyncMock
 
 import pytest
 from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
@@ -10,6 +11,8 @@ from confluent_kafka.admin import AdminClient, ConfigResource
 
 from kbroker.cli import common
 from kbroker.cli.terminal import output
+from kbroker.client.change_list import entries
+from kbroker.protocol.messages.changes import DescribeChangesResponse
 from kbroker.protocol.messages.security import DeleteAclsFilter, DeleteAclsRequest
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, creating, deny, listed
@@ -173,6 +176,7 @@ def test_a_broker_config_is_reverted(cli, node):
     found = cli("config", "get", "broker", node, "-o", "json").json
     cli("config", "set", "broker", node, "--unset", "log.retention.ms")
     assert (node or "(all)") == change["resource"]
+    assert {None} == {each["partition"] for each in change["values"]}
     assert ("7776000000", False) == (found["log.retention.ms"]["value"], "log.roll.ms" in found)
 
 
@@ -227,7 +231,38 @@ def test_an_acl_that_the_command_line_refuses_gets_a_note_and_no_command(cli, ra
 
     assert before == listed(raw)
     failed = cli("changes", newest(cli, "delete", "--user", "anne")["number"], "--commands", code=1)
-    assert ("", True) == (failed.out, "with kafka-acls.sh" in failed.err)
+    assert ("", True) == (failed.out, f"add the {acl.in_a_line()} with kafka-acls.sh" in failed.err)
+
+
+def test_an_acl_on_the_cluster_is_shown_and_reverted(cli, raw):
+    before = listed(raw)
+    raw.ask(creating(allow("IDEMPOTENT_WRITE", "CLUSTER", user="eve")), 3)
+
+    [row] = cli("changes", "--user", "eve", "-n", 1).rows
+    paste(cli, cli("changes", row[0], "--commands").out)
+
+    assert "ALLOW User:eve from * IDEMPOTENT_WRITE on LITERAL CLUSTER kafka-cluster" == row[8]
+    assert before == listed(raw)
+
+
+@pytest.mark.parametrize("principal", ["User: eve", "User:e\x1bve", "Group:eve"])
+def test_an_acl_of_a_principal_that_cannot_be_typed_gets_no_command(cli, raw, name, principal):
+    acl = allow("READ", "GROUP", name)._replace(principal=principal)
+    raw.ask(creating(acl), 3)
+
+    change = newest(cli, "create", "--group", name)
+
+    assert ([], [True]) == (change["revert"], [note.startswith("remove the ACL") for note in change["notes"]])
+
+
+def test_a_cluster_with_an_old_broker_does_not_call_its_list_complete(cli, monkeypatch):
+    response = DescribeChangesResponse(old_brokers=[2])
+    monkeypatch.setattr(entries, "describe_changes", AsyncMock(return_value=response))
+
+    said, [warning] = cli("changes").err, cli("changes", "-o", "json").json["warnings"]
+
+    assert f"no change matches\nwarning: {warning}\n" == said
+    assert warning.startswith("the list may be incomplete")
 
 
 def test_a_quota_is_reverted(cli, name):
