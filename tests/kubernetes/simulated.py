@@ -56,6 +56,7 @@ class SimulatedRelease:
         self.folder, self.bootstrap = folder, bootstrap
         self.objects: dict[str, dict] = {}
         self.revisions: list[dict[str, dict]] = []
+        self.attempts: list[dict[str, dict]] = []  # the installs and upgrades, including the refused ones
         # A broker's admin port on this machine, at which the jobs find the pod's metrics.
         self.admin_port: int | None = None
         # Called with the pod's template, after the preflight job and before the later jobs.
@@ -66,7 +67,8 @@ class SimulatedRelease:
         if looks_up:
             chart = self._chart_with_lookups()
         objects = render(ONE, *values, text=json.dumps(more), chart=chart)
-        self._change(objects, "upgrade" if self.revisions else "install")
+        self.attempts.append(objects)
+        self.change(objects, "upgrade" if self.revisions else "install")
 
     def deploy_confirmed(self, *values: str, **more) -> str:
         """Follow the advice of a refused upgrade, and return the confirmation."""
@@ -83,9 +85,10 @@ class SimulatedRelease:
         return ""
 
     def roll_back(self, revision: int) -> None:
-        self._change(self.revisions[revision - 1], "rollback")
+        self.change(self.revisions[revision - 1], "rollback")
 
-    def _change(self, objects: dict[str, dict], event: str) -> None:
+    def change(self, objects: dict[str, dict], event: str) -> None:
+        """Apply a rendering between the hooks of this event."""
         self._run_hooks(objects, f"pre-{event}")
         ordinary = {name: each for name, each in objects.items() if events_of(each) == [""]}
         for name in (self.revisions or [{}])[-1].keys() - ordinary.keys():

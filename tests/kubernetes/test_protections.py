@@ -154,6 +154,15 @@ def test_a_rollback_needs_no_confirmation_and_a_failed_one_confirms_no_upgrade(s
     assert "would lose TLS" in simulated.refusal("image.tag=next")
 
 
+def test_a_rollback_to_a_refused_upgrade_is_refused(simulated):
+    simulated.deploy(SASL)
+    assert all(simulated.refusal(f"image.tag={each}") for each in ("next", "later"))
+
+    with pytest.raises(Refused, match=r"has never run:\n- listeners.client would lose"):
+        simulated.change(simulated.attempts[1], "rollback")
+    simulated.roll_back(1)
+
+
 @pytest.mark.parametrize(
     "values, stated",
     [

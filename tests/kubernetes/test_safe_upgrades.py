@@ -12,7 +12,18 @@ import yaml
 
 from bench.builds import build_of
 from kbroker import __version__
-from tests.kubernetes.chart import CHART, CHART_0_25, NODE_PORT, ONE, ROOT, SASL, example, flags, render
+from tests.kubernetes.chart import (
+    CHART,
+    CHART_0_25,
+    NODE_PORT,
+    ONE,
+    ROOT,
+    SASL,
+    commands,
+    example,
+    flags,
+    render,
+)
 from tests.kubernetes.cluster import LIMIT_S, CommandFailed
 from tests.kubernetes.images import save_earlier_image
 from tests.kubernetes.release import PODS
@@ -64,7 +75,7 @@ def test_a_secured_release_of_0_25_upgrades_with_its_values_and_not_without_them
         load.wait_for_traffic()
         containers = release.containers()
         with pytest.raises(CommandFailed, match=r"(?s)client would lose TLS and auth.*log\.retention\.ms"):
-            upgrade_with_only(release, more=["--atomic"])
+            upgrade_with_only(release)
         assert containers == release.containers()
 
         # The first replaced broker runs the new version, but its pod does not become ready in time.
@@ -83,6 +94,10 @@ def test_a_secured_release_of_0_25_upgrades_with_its_values_and_not_without_them
     assert [True] * 3 == [__version__ in release.inside("kbroker", "--version", pod=pod) for pod in PODS]
     assert before == (release.secrets(), policies(release), acls(release))
     assert "ok\texternal: broker 2: consume" in release.test()
+
+    with pytest.raises(CommandFailed, match="refused as an upgrade"):
+        release.helm("rollback", "kbroker", "2")
+    release.type(commands("pending-rollback"))
 
     upgraded = json.loads(release.helm("status", "kbroker", "--output=json"))["version"]
     del values["provisioning"]["acls"][1:3]

@@ -13,6 +13,7 @@ OBSTACLE = "kbroker/obstacle"  # why balance.py has left one of those two, for `
 RESTORED = "kbroker/restored-"  # with URL or AT: the backup that the cluster has begun with
 MAINTENANCE_ENDS = "kbroker/maintenance-ends"  # the word that confirms a further maintenance
 CONFIRMED = "kbroker/confirmed"  # the last value of confirmUpgrade that was accepted
+REFUSED = "kbroker/refused"  # the revisions that were refused for lack of a confirmation
 DELETIONS = "kbroker/deletions"  # the topic configs that client.py may apply although they delete records
 GRANTED = "kbroker/granted"  # the ACLs that provisioning has created: see acls.py
 
