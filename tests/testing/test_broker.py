@@ -432,16 +432,18 @@ def test_a_topic_that_is_deleted_during_a_read_is_a_missing_topic(kafka_faults, 
             read.result()
 
 
+@pytest.mark.parametrize(("isolation", "checks"), [("read_committed", 0), ("read_uncommitted", 0), (None, 1)])
 def test_an_external_broker_is_asked_for_the_leaders_and_each_end_of_the_partitions_once(
-    kafka_faults, faulty
+    kafka_faults, faulty, isolation, checks
 ):
+    """Without an isolation level, one check for open transactions comes first."""
     for partition in range(3):
         kafka_faults.produce("t", "a", partition=partition)
     before = len(kafka_faults.requests())
 
-    assert [b"a"] * 3 == values(faulty, "t")
+    assert [b"a"] * 3 == [each.value for each in faulty.records("t", isolation=isolation)]
     asked = Counter(each.api for each in kafka_faults.requests()[before:])
-    assert {"Metadata": 1, "ListOffsets": 2, "Fetch": 3} == asked
+    assert {"Metadata": 1 + checks, "ListOffsets": 2 + 2 * checks, "Fetch": 3} == asked
 
 
 @pytest.fixture
