@@ -471,9 +471,10 @@ async def _new_schema(
     from kbroker.client.schemas.registry import NewSchema
 
     name, path = ("stdin", "/dev/stdin") if file == "-" else (file, file)
-    text, found = schema_in(read_file(Path(path), "the file"), name, schema_type and schema_type.upper())
+    data = read_file(Path(path), "the file")
+    text, found = schema_in(data, name, schema_type and schema_type.upper())
     if found is None and (latest := await _latest(registry, subject)):
-        found = latest.type
+        text, found = schema_in(data, name, latest.type)
     if found is None:
         raise click.UsageError(
             printable(f"{name} could be Avro or JSON Schema. Pass --type avro or --type json")

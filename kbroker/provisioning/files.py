@@ -214,7 +214,9 @@ class Files:
         with self._origins[str(subject)].naming_lines():
             try:
                 data = self._schema_bytes(subject)
-                text, found = schema_in(data, subject.file or "its text", subject.type)
+                text, found = schema_in(
+                    data, subject.file or "its text", subject.type, is_inline=not subject.file
+                )
             except (StartError, ClientError) as error:
                 raise WrongDefinition(f"{subject}: {error}", str(subject)) from None
             if found is None:

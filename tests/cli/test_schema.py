@@ -115,6 +115,17 @@ def test_a_file_that_is_no_schema_is_refused_with_its_cause(cli, file, text, cod
     assert words in cli("schema", "register", "refused", file(text, "schema.json"), code=code).err
 
 
+def test_a_file_without_keywords_is_not_sent_as_the_next_version_of_a_json_schema(cli, topic, file):
+    refused = cli("schema", "register", topic, file('{"owner": "t"}', "a.json"), "--type", "json", code=1)
+    keyword = " ".join(refused.err.split()).partition("If it is a schema, add ")[2].rstrip(".")
+    cli("schema", "register", topic, file(f'{{"owner": "t", {keyword}}}', "a.json"))
+
+    for command in "check", "register":
+        said = cli("schema", command, topic, file('{"password": "hunter2"}', "login.json"), code=1).err
+        assert (True, False) == ("no JSON Schema keyword" in " ".join(said.split()), "hunter2" in said)
+    assert 1 == len(cli("schema", "versions", topic).rows)
+
+
 def test_a_missing_schema_or_registry_is_named_with_the_fix(cli, nobody):
     assert (
         "there is no subject 'nothing'. To list the subjects, run `kbroker schema list`"

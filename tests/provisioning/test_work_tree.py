@@ -44,6 +44,16 @@ def test_a_schema_anywhere_in_the_work_tree_is_read(path):
     assert SCHEMA == schema_at(path)
 
 
+def test_a_json_schema_needs_a_keyword_only_if_it_is_read_from_a_file():
+    Path("login.json").write_text(text := '{"owner": "shop"}')
+    Path("file.yaml").write_text("schemas:\n  - {subject: orders, type: json, file: login.json}")
+    Path("inline.yaml").write_text(f"schemas:\n  - {{subject: orders, type: json, schema: '{text}'}}")
+
+    assert [text] == [each.schema for each in Files.at(["inline.yaml"]).definitions.schemas]
+    with pytest.raises(WrongDefinition, match=r"login\.json has no JSON Schema keyword"):
+        Files.at(["file.yaml"])
+
+
 @pytest.mark.parametrize(
     ("path", "where"),
     [

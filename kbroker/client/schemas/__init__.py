@@ -5,5 +5,6 @@
 - `encoding` serializes JSON with a schema. `originals` finds the schema that the JSON was decoded with.
 - `names` parses a reference to a schema, such as orders-value@2, an id or a GUID.
 - `files` reads schema files and detects their type, and `faults` words the errors for an invalid file.
+  `json_keywords` tells a JSON Schema from other JSON.
 - `texts` formats a schema for display, and computes the diff of two schemas.
 """

@@ -9,6 +9,7 @@ from typing import Any
 
 from kbroker import nesting
 from kbroker.client.errors import ClientError
+from kbroker.client.schemas.json_keywords import is_json_schema
 from kbroker.config.text import decode_text
 from kbroker.schemas.json_advice import advice, without_comments
 from kbroker.schemas.model import AVRO, JSON, PROTOBUF
@@ -20,8 +21,13 @@ _OF_JSON = ("object", "integer", "number")
 _KEYWORDS_OF_JSON = {"$schema", "$id", "$ref", "$defs", "properties", "oneOf", "anyOf", "allOf"}
 
 
-def schema_in(data: bytes, name: str, given_type: str | None) -> tuple[str, str | None]:
-    """Return a schema file's text and its type, which is None if ambiguous. Error messages never quote the file."""
+def schema_in(
+    data: bytes, name: str, given_type: str | None, *, is_inline: bool = False
+) -> tuple[str, str | None]:
+    """Return a schema file's text and its type, which is None if ambiguous. Error messages never quote the file.
+
+    A JSON Schema needs a keyword, unless `is_inline` says that the user wrote the text where a schema was expected.
+    """
     try:
         text = re.sub(r"\r+\n?", "\n", decode_text(data, may_quote=False)).lstrip("\ufeff").rstrip("\x1a")
     except ValueError as error:
@@ -34,13 +40,19 @@ def schema_in(data: bytes, name: str, given_type: str | None) -> tuple[str, str 
     if Path(name).suffix.lower() == ".avdl":
         raise ClientError(f"{name} is Avro IDL. Convert it to an .avsc file with `avro-tools idl2schemata`")
     value = _json_in(without_comments(text), name)
-    if (found or _type_of(value)) == JSON:
+    found = found or _type_of(value)
+    if found == JSON:
         _json_in(text, name)  # check again with the comments, which only Avro allows
     if isinstance(value, dict) and isinstance(value.get("schema"), str) and "type" not in value:
         raise ClientError(
             f"{name} is a schema registry request or response. Extract the schema with `jq -r .schema`"
         )
-    return text, found or _type_of(value)
+    if found == JSON and not is_inline and not is_json_schema(value):
+        raise ClientError(
+            f'{name} has no JSON Schema keyword, such as "type": "object" or "properties", so it was not sent to the '
+            'registry. If it is a schema, add "$schema": "http://json-schema.org/draft-07/schema#"'
+        )
+    return text, found
 
 
 def _json_in(text: str, name: str) -> Any:
