@@ -5,6 +5,7 @@ import re
 import pytest
 
 from kbroker.client.producing import newest_keys
+from kbroker.client.producing.key_schemas import Mismatch
 from kbroker.testing import Broker, SchemaRegistry
 from tests.cli.conftest import LIMIT_S
 from tests.support.acls import AUTHORIZER
@@ -72,7 +73,7 @@ def test_a_tombstone_with_the_wrong_schema_misleads_no_later_command(produce):
 
 
 def test_keys_without_a_schema_get_no_proposed_id(produce, broker, topic):
-    for key in b"order-7", (7).to_bytes(8), b"\0\7":
+    for key in b"order-7", (7).to_bytes(8), b"\0\7", b"":
         broker.produce(topic, b"v", key=key)
 
     assert "Encode the keys as the topic's producers do" in produce("only", b"7:", code=1)
@@ -95,12 +96,23 @@ def test_without_the_right_to_read_configs_only_a_tombstone_is_refused(produce, 
     assert [b"v", b"v"] == [each.value for each in broker.records(topic)]
 
 
-def test_without_the_right_to_read_a_subject_with_several_versions_needs_one(produce, cli, topic):
+@pytest.mark.parametrize("is_reported", [True, False])
+def test_without_the_right_to_read_a_subject_with_several_versions_needs_one(
+    produce, cli, topic, monkeypatch, is_reported
+):
+    if not is_reported:  # as by Kafka before 2.3, so that only the Fetch shows it
+        monkeypatch.setattr(newest_keys, "is_denied", lambda *_: False)
     produce("key@1", b"7:v")
     cli("acl", "allow", "ANONYMOUS", "write", "describe-configs", "--topic", topic)
 
     assert "key has several versions, and the keys of" in produce("key", b"7:v", code=1)
     assert ("", "") == (produce("key@1", b"7:v"), produce("only", b"7:v"))
+
+
+def test_a_mismatch_in_a_topic_with_an_unknown_cleanup_policy_forbids_only_tombstones():
+    mismatch = Mismatch("", is_compacted=False)
+
+    assert (True, False) == (mismatch.forbids(is_tombstone=True), mismatch.forbids(is_tombstone=False))
 
 
 def test_keys_that_cannot_be_read_in_time_need_a_version(produce, monkeypatch):
