@@ -239,6 +239,7 @@ def test_without_the_right_to_read_tombstones_need_a_partitioner_and_nothing_is_
         refused = said(cli("produce", "t", "-K", ":", "-Z", stdin=TOMBSTONES, code=1))
         assert f"{REFUSED} the keys of t cannot be checked without READ" in refused
         assert "ask an administrator to run `kbroker consume t -e -k customer-0 " in refused
+        assert REFUSED in said(cli("produce", "t", "-i", "json", stdin=b'{"key": "k"}', code=1))
         cli("produce", "t", "-K", ":", "-Z", "--partitioner", "crc32", stdin=TOMBSTONES)
         assert places(broker, "t", b"theirs") == places(broker, "t", None)
         for exempt in "single", "empty":

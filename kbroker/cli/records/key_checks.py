@@ -29,9 +29,13 @@ _PLAIN_KEY = re.compile(rb"[\w.:@/+=-]{1,100}")
 
 
 class KeyChecks:
-    """Chooses a producer's partitioner, and refuses records that could miss their keys. `tell` prints a notice."""
+    """Chooses a producer's partitioner, and refuses records that could miss their keys."""
 
-    def __init__(self, cluster: Cluster, producer: Producer, tell: Callable[[str], None]) -> None:
+    def __init__(
+        self, cluster: Cluster, producer: Producer, tell: Callable[[str], None], *, may_delete: bool
+    ) -> None:
+        """`tell` prints a notice. `may_delete` says whether the input can have tombstones, which need a thorough sample."""
+        self._may_delete = may_delete
         self._cluster, self._producer, self._tell = cluster, producer, tell
         self._sample: Sample | None = None
         self._evidence = Evidence()  # stays empty if the user chose the partitioner
@@ -66,7 +70,9 @@ class KeyChecks:
         if self._producer.partitions > 1:
             from kbroker.client.producing.newest_keys import sample_of
 
-            sample = self._sample or await sample_of(self._cluster, self._producer.topic)
+            sample = self._sample or await sample_of(
+                self._cluster, self._producer.topic, is_thorough=self._may_delete
+            )
             self._evidence = sample.evidence()
         self._producer.partitioner = self._evidence.partitioner
         self.doubts_tombstones |= self._evidence.may_miss_keys

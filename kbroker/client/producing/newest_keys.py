@@ -5,10 +5,11 @@ choice. The sampling must neither fail nor hold up a write:
 
 - It reads a small sample, with one Fetch for each of a few leaders. Only if that sample has keys that neither point to
   murmur2 nor suffice for CRC32, or has no key with the expected schema id, it reads a larger one.
-- It looks at further leaders and partitions only if the first ones are empty.
-- It reads nothing without READ on the topic, because a refused Fetch would be audited and counted as a denial. It still
-  lists the offsets, because an empty topic has no keys that a record could miss.
+- It reads nothing without READ on the topic, because a refused Fetch would be audited and counted as a denial.
 - After an error or a timeout, it judges what has arrived, and marks the evidence as late.
+
+An empty topic has no keys that a record could miss. A *thorough* sample tells such a topic from one whose keys it has not
+seen: it lists the offsets even without READ, and goes on to all other partitions if the first ones are empty.
 
 Tombstones count only if the sample has no other keys, because a tombstone that was sent with the wrong hash does not show
 where the values are.
@@ -54,12 +55,14 @@ class _Depth(NamedTuple):
 _SMALL, _LARGE = _Depth(16, 256 << 10), _Depth(512, 4 << 20)
 
 
-async def sample_of(cluster: Cluster, topic: str, *, key_prefix: bytes = b"") -> Sample:
+async def sample_of(
+    cluster: Cluster, topic: str, *, key_prefix: bytes = b"", is_thorough: bool = True
+) -> Sample:
     """Sample a topic's newest keys. If none of them begins with `key_prefix`, the larger sample is read."""
     sample = Sample(cluster, topic)
     try:
         async with asyncio.timeout(SECONDS_MAX):
-            await sample.take(key_prefix)
+            await sample.take(key_prefix, is_thorough=is_thorough)
     except (TimeoutError, ClientError, KafkaError, ProtocolError):
         sample.is_late = True
     return sample
@@ -92,10 +95,12 @@ class Sample:
         """Return whether one of `keys()` begins with `prefix`."""
         return any(key.startswith(prefix) for key in self.keys())
 
-    async def take(self, key_prefix: bytes) -> None:
+    async def take(self, key_prefix: bytes, *, is_thorough: bool) -> None:
         """Read the small sample, and then the large one if necessary."""
         [found] = (await self._cluster.metadata([self.topic], operations=True)).topics
         self._partitions, self._may_read = len(found.partitions), not is_denied(found, Operation.READ)
+        if not (self._may_read or is_thorough):
+            return
         led: dict[int, list[int]] = defaultdict(list)
         for each in sorted(found.partitions, key=lambda each: each.partition_index):
             if each.leader_id >= 0:
@@ -104,7 +109,7 @@ class Sample:
                 self.is_late = True
         first = {leader: led[leader][:ASKED_PARTITIONS_MAX] for leader in islice(led, LEADERS_MAX)}
         await all_of(self.begin(leader, indexes) for leader, indexes in first.items())
-        if not self._offsets:
+        if is_thorough and not self._offsets:
             rest = {leader: indexes[len(first.get(leader, ())) :] for leader, indexes in led.items()}
             await all_of(self.begin(leader, indexes) for leader, indexes in rest.items() if indexes)
         if self._is_undecided() or (self.keys() and not self.has_key_with(key_prefix)):
