@@ -314,7 +314,7 @@ def test_an_error_about_the_file_of_a_schema_gives_the_place_and_quotes_nothing(
 ):
     if not is_first_version:
         applied("""schemas: [{subject: shop.id, schema: '"long"'}]""")
-    Path("login.json").write_text('{"auth": "secret"}')
+    Path("login.json").write_text('{"auth": "secret", "required": []}')
 
     refused = applied(f"schemas: [{entries}]", "--check", code=1)
 
