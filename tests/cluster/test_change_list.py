@@ -138,8 +138,9 @@ def test_one_wrong_clock_deletes_nothing_and_does_not_stop_expiry(state):
 def test_the_order_of_entries_does_not_depend_on_the_brokers_clocks(state):
     note(state, named("first"))
     note(state, named("second"), time_ms=NOW - 1000)
+    note(state, cut("third", 0, 1), time_ms=NOW - DAY_MS)
 
-    assert ["first", "second"] == names(state)
+    assert ["first", "second", "third"] == names(state)
 
 
 def test_the_list_is_complete_from_the_upgrade_or_removal_of_the_last_old_broker(state):

@@ -34,6 +34,8 @@ _BYTES_AFTER_DROP = BYTES_MAX - (16 << 10)
 _ENTRY_OVERHEAD_BYTES, _CLIENT_OVERHEAD_BYTES = 48, 400
 # Repeated changes are merged only if they are at most this far apart.
 MERGE_MS = 10 * 60_000
+# An entry is held back for at most a minute. If it seems much later than that, a clock is wrong.
+_LATE_MS_MAX = 2 * 60_000
 
 # The number and the time that precede each encoded entry.
 _HEADER = Struct(">qq")
@@ -60,7 +62,8 @@ def newest_first(changes: ChangeList, now_ms: int) -> list[Stored]:
     found = (each for client, own in changes.by_client.items() for each in _with_headers(client, own))
     ordered: list[Stored] = []
     for each in sorted(each for each in found if each.time_ms >= now_ms - KEEP_MS):
-        if ordered and each.time_ms < ordered[-1].time_ms and entries.repeats(each.entry()):
+        late_ms = ordered[-1].time_ms - each.time_ms if ordered else 0
+        if 0 < late_ms <= _LATE_MS_MAX and entries.repeats(each.entry()):
             insort(ordered, each, key=attrgetter("time_ms"))
         else:
             ordered.append(each)
