@@ -37,7 +37,8 @@ TERM = 1
 # The journal size above which the state is written as a snapshot and a new journal is started. This is enough for tens
 # of thousands of topic creations, and takes a few tenths of a second to replay at startup.
 JOURNAL_BYTES_MAX = 8 << 20
-# The journal is also compacted after this many entries of the change list, because startup has to derive them again.
+# A shutdown compacts a journal with more entries of the change list, because startup would have to derive them again.
+# A running broker does not, because a compaction leaves it with several megabytes more memory.
 CHANGES_MAX = 2000
 # The commands that may use the reserved disk space, because a broker needs them to start on a full disk and to free space.
 _FREEING = (commands.RegisterBroker, commands.AlterConfigs, commands.DeleteTopics)
@@ -145,10 +146,16 @@ class LocalLog:
 
     def close(self) -> None:
         """Reject new and queued commands. A group of commands that is already being written still completes."""
+        changes = self.state.parts.changes.stored.last_number - self._compacted_changes
+        should_compact = changes > CHANGES_MAX and self._refusal is None
         self._terms.announce(leads=False)
         self._refuse(KafkaError(ErrorCode.BROKER_NOT_AVAILABLE, "the broker is stopping"))
         self._closed = True
-        if not self._busy:
+        if self._busy:
+            return
+        if should_compact:
+            self._compact()
+        else:
             self._file.close()
 
     # -- Writing and applying groups of commands
@@ -320,11 +327,8 @@ class LocalLog:
         """Return whether the journal is large enough to compact.
 
         It must exceed both the size limit and twice the last snapshot. After a failed compaction, it must grow further
-        first. Many entries of the change list also suffice, unless the state has so many topics that a snapshot is costly.
+        first.
         """
-        changes = self.state.parts.changes.stored.last_number - self._compacted_changes
-        if changes > max(CHANGES_MAX, len(self.state.topics) // 2):
-            return True
         most = max(self._journal_bytes_max, 2 * self._snapshot_bytes)
         return self._file.size > max(most, self._not_compacted_bytes + most // 4)
 

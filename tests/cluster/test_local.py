@@ -681,19 +681,17 @@ def test_a_memory_error_stops_the_log_and_a_restart_applies_the_entry(where, app
     assert names == list(Alone(crashed(alone.disk)).log.state.topics)
 
 
-@pytest.mark.parametrize(("topic_count", "compacted_after"), [(0, [4, 8]), (12, [7])])
-def test_many_entries_of_the_change_list_cause_a_compaction(monkeypatch, topic_count, compacted_after):
+def test_a_shutdown_compacts_a_journal_with_many_entries_of_the_change_list(monkeypatch):
     monkeypatch.setattr("kbroker.cluster.local.CHANGES_MAX", 3)
     alone, snapshots = Alone(), {}
-    for number in range(topic_count):
-        alone.do(topic(f"t{number}", number + 1))
 
     for number in range(1, 10):
         alone.do(msgspec.structs.replace(config(str(number)), origin=c.Origin(1, ("", "", ""))))
-        for name in alone.disk.list(FOLDER):
-            if name.startswith("snapshot"):
-                snapshots.setdefault(name, number)
-        if number == 5:
-            alone = Alone(alone.disk)
+        state = alone.log.state.snapshot()
+        alone.log.close()
+        alone.settle()
+        snapshots = {name: number for name in alone.disk.list(FOLDER) if "snapshot" in name} | snapshots
+        alone = Alone(alone.disk)
+        assert state == alone.log.state.snapshot()
 
-    assert compacted_after == list(snapshots.values())
+    assert [4, 8] == sorted(snapshots.values())
