@@ -33,7 +33,7 @@ from kbroker.net.buffers import OWN_LIMIT_MIN
 from kbroker.node import startup, wiring
 from kbroker.node.changes import Changes
 from kbroker.node.node import Node
-from kbroker.node.takeover import metadata
+from kbroker.node.standalone import Standalone
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.replication.append_waiters import COMMITTED
 from kbroker.server.call import Call
@@ -482,7 +482,7 @@ async def test_a_port_in_use_ends_the_start_before_the_disk_is_touched(lives, di
 @pytest.mark.parametrize(
     "owner, step",
     [
-        (metadata, "take_over"),
+        (Standalone, "_report_losses"),
         (Changes, "load_configs"),
         (startup, "open_partitions"),
         (startup, "register"),
