@@ -188,3 +188,76 @@ def has_two_zeros_in_a_part(body: bytes) -> bool:
     except (IndexError, ValueError):  # pairs are left after the last record, or a record is damaged
         return True
     return False
+
+
+def has_schema_id(body: bytes, in_keys: bool, in_values: bool, except_size: int, header_mark: bytes) -> bool:
+    """Return whether a key or value in `body` begins with a zero byte and a schema id from 1 to 16,777,215.
+
+    Keys and values of `except_size` bytes are ignored. The result is also True if a record has headers and `body`
+    contains `header_mark`, or if a damaged record prevents the check.
+    """
+    at, size, has_headers = 0, len(body), False
+    try:
+        while at < size:
+            at, end = _short_span(body, at)
+            at += 1  # the attributes
+            while body[at] >= 0x80:  # the timestamp delta
+                at += 1
+            at += 1
+            while body[at] >= 0x80:  # the offset delta
+                at += 1
+            at, stop = _short_span(body, at + 1)
+            if in_keys and not body[at] and _is_framed(body, at, stop, except_size):
+                return True
+            at, stop = _short_span(body, stop)
+            if in_values and not body[at] and _is_framed(body, at, stop, except_size):
+                return True
+            if body[stop]:
+                has_headers = True
+            at = end
+    except (IndexError, ValueError):
+        return True
+    return at != size or (has_headers and header_mark in body)
+
+
+def has_negative_timestamp_delta(body: bytes) -> bool:
+    """Return whether a record in `body` is older than its batch's base timestamp, or is too damaged to tell."""
+    at, size = 0, len(body)
+    try:
+        while at < size:
+            byte = body[at]  # the record's length
+            if byte < 0x80:
+                at += 1
+                end = at + _LOW[byte]
+            elif (second := body[at + 1]) < 0x80:
+                at += 2
+                end = at + _LOW[byte] + _HIGH[second]
+            else:
+                at, end = _span(body, at)
+            if body[at + 1] & 1:  # a varint's lowest bit is its sign
+                return True
+            at = end
+    except (IndexError, ValueError):
+        return True
+    return at != size
+
+
+def _short_span(body: bytes, at: int) -> tuple[int, int]:
+    """Return what `_span` does, but faster for a short length. The span of a null is empty."""
+    byte = body[at]
+    if byte == 1:
+        return at + 1, at + 1
+    if byte < 0x80:
+        return at + 1, at + 1 + _LOW[byte]
+    if (second := body[at + 1]) < 0x80:
+        return at + 2, at + 2 + _LOW[byte] + _HIGH[second]
+    return _span(body, at)
+
+
+def _is_framed(body: bytes, at: int, stop: int, except_size: int) -> bool:
+    return (
+        stop - at >= 5
+        and stop - at != except_size
+        and not body[at + 1]
+        and (body[at + 2] | body[at + 3] | body[at + 4]) != 0
+    )

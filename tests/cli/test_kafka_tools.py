@@ -231,7 +231,7 @@ def test_the_consumer_waits_for_its_topic_and_commits_when_it_is_stopped(tool, b
 def test_the_formatter_escapes_control_characters_for_a_terminal():
     out, batch = io.BytesIO(), RecordBatch(memoryview(build_batch([record(value=b"\x1b[2J")])))
 
-    Formatter(out, {}, safe=True).batch(("t", 0), batch)
+    Formatter(out, {}, safe=True).batch(("t", 0), batch, bytes(batch.records))
 
     assert b"\\x1b[2J\n" == out.getvalue()
 

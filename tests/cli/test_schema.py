@@ -213,15 +213,6 @@ def test_filters_see_decoded_records_and_leave_their_bytes_alone(
     assert "cannot be reached" in cli(*paid, "--schema-registry", nobody, code=1).err
 
 
-def test_a_registry_that_is_down_gives_hex_and_the_reason(cli, app, topic, nobody):
-    app.send(topic, order("Zoë", "1"))
-
-    done = cli("consume", topic, "-e", "--schema-registry", nobody)
-
-    assert done.out.startswith("00 00 00 ")
-    assert f"is printed as hex: the schema registry at http://{nobody} cannot be reached" in done.err
-
-
 @pytest.mark.parametrize("in_header", long_except([False, True], True))
 def test_the_deserializers_read_what_produce_encodes(cli, app, broker, topic, in_header):
     logs, copy = (broker.create_topic(f"{topic}-{name}") for name in ("logs", "copy"))

@@ -318,8 +318,8 @@ async def test_the_statuses_408_and_429_are_retried_after_the_time_that_the_regi
     ("code", "words"),
     [
         (429, "limits the request rate"),
-        (40301, r"schema 1: the schema registry at http://127.0.0.1:\d+ .*status 403\): no"),
-        (400, "without schema 1: no"),
+        (40301, r"schema 1 is not available: the schema registry at http://127.0.0.1:\d+ .*status 403\): no"),
+        (400, "schema 1 is not available: no"),
     ],
 )
 async def test_a_search_fails_on_a_refusal_that_may_pass(serve, waits, code, words):

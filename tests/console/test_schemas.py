@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from kbroker.client.errors import RegistryDown
+from kbroker.client.schemas.catalog import MISSES_MAX
 from kbroker.client.schemas.registry import Registry
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
@@ -273,6 +274,35 @@ def test_a_silent_registry_holds_up_no_page_and_no_download_lacks_records_for_it
             )
             assert 503 == visitor.get(f"/topics/{topic}/download", q="NEW").status
             assert 1 == len(visitor.get(f"/topics/{topic}/download").body.splitlines())
+            for path, query in (("", {}), ("", {"live": 1}), ("/send", {})):
+                failed = visitor.get(f"/topics/{topic}{path}", q="NEW", **query)
+                assert (503, True) == (
+                    failed.status,
+                    f"the schema registry at http://{url} " in failed.text.lower(),
+                )
+            by_offset = {"by": "jmespath", "q": "offset == `0`"}
+            assert [0] == visitor.get(f"/topics/{topic}", **by_offset).offsets
+            assert [0] == visitor.get(f"/topics/{topic}/send", **by_offset).offsets
+
+
+def test_a_search_without_a_registry_says_that_it_needs_one(visitor, reader, app, topic):
+    app.send(topic, order("Ann", "5", "PAID"))
+
+    pages = [visitor.get(f"/topics/{topic}{path}", q="PAID") for path in ("", "/download", "/send")]
+
+    assert all("1 record could not be searched" in each.text for each in pages)
+    assert all("start the console with --schema-registry URL" in each.text for each in pages)
+    assert "No record matches" not in pages[0].text
+    assert [0] == reader.get(f"/topics/{topic}", q="PAID").offsets
+
+
+def test_a_search_does_not_fail_after_many_unknown_schema_ids(reader, topic, send):
+    send(*(b"\0" + (70_000 + id).to_bytes(4) + b"data" for id in range(MISSES_MAX + 1)))
+
+    page = reader.get(f"/topics/{topic}", q="customer")
+
+    assert f"{MISSES_MAX + 1} records could not be searched" in page.text
+    assert "start the console with" not in page.text
 
 
 def test_each_person_has_their_own_rights_at_our_registry_and_shares_no_fetched_schema():

@@ -17,7 +17,14 @@ from kbroker.coordination.newest_records import KeyRules, NewestRecords
 from kbroker.coordination.plain_batches import take_plain
 from kbroker.errors import KafkaError
 from kbroker.protocol import compression
-from kbroker.protocol.fast_records import decode_values, encode_pairs, encode_values, has_two_zeros_in_a_part
+from kbroker.protocol.fast_records import (
+    decode_values,
+    encode_pairs,
+    encode_values,
+    has_negative_timestamp_delta,
+    has_schema_id,
+    has_two_zeros_in_a_part,
+)
 from kbroker.protocol.records import (
     Record,
     append_varint,
@@ -280,3 +287,45 @@ def test_two_zeros_in_a_key_or_value_are_never_overlooked(parts):
         assert has_two_zeros_in_a_part(body)
     elif all(each and 0 not in each for each in data):
         assert not has_two_zeros_in_a_part(body)
+
+
+@pytest.mark.parametrize("size", [0, 100, 9000])
+@pytest.mark.parametrize(
+    ("part", "expected"),
+    [
+        (b"\0\0\0\0\7", True),
+        (b"\0\0\0\1\0abcd", True),
+        (b"\0\0\1\0\0" + bytes(9000), True),
+        (b"\0\0\0\0\7abc", False),
+        (b"\0\0\0\0\0abcd", False),
+        (b"\0\1\0\0\7abcd", False),
+        (b"\1\0\0\0\7abcd", False),
+        (b"\0\0\0\7", False),
+        (b"", False),
+        (None, False),
+    ],
+    ids=lambda each: repr(each)[:40],
+)
+def test_a_schema_id_is_found_only_in_the_parts_that_are_asked_for(size, part, expected):
+    before = [Record(-1, 70_000, b"k" * size, b"v" * size)] * 70
+    in_key, in_value = (
+        encode_records([*before, Record(-1, 0, *parts)], 0) for parts in ((part, None), (b"k" * size, part))
+    )
+
+    assert [expected, False] == [has_schema_id(body, True, False, 8, b"k") for body in (in_key, in_value)]
+    assert [False, expected] == [has_schema_id(body, False, True, 8, b"k") for body in (in_key, in_value)]
+
+
+@pytest.mark.parametrize("size", [0, 100, 9000])
+@pytest.mark.parametrize("delta", [-70_000, -1, 0, 1, 70_000])
+def test_a_negative_timestamp_delta_is_found_in_a_later_record(size, delta):
+    body = encode_records([Record(-1, NOW + each, None, bytes(size)) for each in (0, 1, delta)], NOW)
+
+    assert (delta < 0) is has_negative_timestamp_delta(body)
+
+
+@pytest.mark.parametrize("kept", [-1, 12])
+def test_a_truncated_body_may_have_a_schema_id_or_a_negative_timestamp_delta(kept):
+    body = encode_records([Record(-1, 0, None, b"text")] * 2, 0)[:kept]
+
+    assert (True, True) == (has_schema_id(body, True, False, 8, b"k"), has_negative_timestamp_delta(body))

@@ -8,7 +8,7 @@ from typing import BinaryIO
 from kbroker.cli.common import Failure
 from kbroker.cli.kafka_tools.flags import choose, is_true, with_defaults
 from kbroker.cli.records.sinks import shown
-from kbroker.client.consuming.batches import body_of, records_of
+from kbroker.client.consuming.batches import records_of
 from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
 
@@ -43,9 +43,9 @@ class Formatter:
             for part in _PARTS
         }
 
-    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
+    def batch(self, tp: PartitionKey, batch: RecordBatch, body: bytes) -> None:
         """Print all records of a batch."""
-        self.some(tp, batch, records_of(batch, body_of(batch)))
+        self.some(tp, batch, records_of(batch, body))
 
     def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Print only `records`, which must belong to `batch`."""

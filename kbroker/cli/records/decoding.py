@@ -18,9 +18,10 @@ from kbroker.cli.terminal.output import printable
 from kbroker.client.consuming.consumer import name_of
 from kbroker.client.decoding import plain
 from kbroker.client.decoding.decoded import Decoded, Form
-from kbroker.client.decoding.frames import NotFetched, with_schemas
+from kbroker.client.decoding.frames import Blocked, NotFetched, with_schemas
 from kbroker.client.decoding.names import AUTO
 from kbroker.client.decoding.records import RecordDecoder
+from kbroker.client.errors import RegistryDown
 from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
 
@@ -47,10 +48,10 @@ class Decoding:
         self._catalog = catalog
         self._notices, self._has_hinted = 0, False
 
-    async def write(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
-        """Decode records, and pass all of them to the sink before returning."""
+    async def write(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> Blocked | None:
+        """Decode records, and pass them to the sink before returning. Stop at a record for which the registry fails."""
         # Each batch gets a new lookup, so that a schema that could not be fetched can be requested again.
-        schemas = self._catalog.lookup(say) if self._catalog else None
+        schemas = self._catalog.lookup(say, is_strict=True) if self._catalog else None
         decoder = RecordDecoder(
             tp[0], key_as=self._key_as or AUTO, value_as=self._value_as or AUTO, schemas=schemas
         )
@@ -59,10 +60,13 @@ class Decoding:
         for record in records:
             try:
                 key, value = self._parts(decoder, record)
-            except NotFetched:
+            except (NotFetched, RegistryDown):
                 self._sink.some(tp, batch, held)  # the registry may be slow, or fail
                 held, held_bytes = [], 0
-                key, value = await with_schemas(partial(self._parts, decoder, record))
+                try:
+                    key, value = await with_schemas(partial(self._parts, decoder, record))
+                except RegistryDown as error:
+                    return Blocked(record.offset, error)
             if key is not None:
                 self._report(tp, record, "key", key)
             if value is not None:
@@ -78,6 +82,7 @@ class Decoding:
                 self._sink.some(tp, batch, held)
                 held, held_bytes = [], 0
         self._sink.some(tp, batch, held)
+        return None
 
     def _parts(self, decoder: RecordDecoder, record: Record) -> tuple[Decoded | None, Decoded | None]:
         key = None if self._key_as is None else decoder.key(record)

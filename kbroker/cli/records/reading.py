@@ -3,6 +3,9 @@
 A read that stops at the end covers the offsets that existed when it began. Under read_committed, an open transaction can
 hold some of them back. The reader first prints everything else, then waits a limited time for the transactions, and
 leaves the partitions that are still held back in `Reader.held`.
+
+With a range of times, a partition is read past its first later record, as far as `time_ranges` finds earlier ones. The
+reader waits for no transaction in those additional offsets.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from kbroker.client.consuming.batches import Damaged, body_of, records_and_damag
 from kbroker.client.consuming.consumer import Chunk, Consumer, Gap, name_of, unreadable_text
 from kbroker.client.consuming.damage import Withheld
 from kbroker.client.consuming.membership import Member, Rebalance
-from kbroker.client.errors import ClientError
+from kbroker.client.errors import ClientError, RegistryDown
 from kbroker.client.tasks import all_of, until_one_ends
 from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
@@ -39,6 +42,7 @@ if TYPE_CHECKING:
     from kbroker.cli.records.decoding import Decoding
     from kbroker.client.monitoring.open_transactions import Hold
     from kbroker.client.search.batch_filter import Search
+    from kbroker.client.search.time_ranges import TimeRange
 
 # The interval between offset commits, which is the default of Kafka's auto.commit.interval.ms.
 COMMIT_EVERY_SECONDS = 5.0
@@ -76,10 +80,14 @@ class Reader:
         isolation: int | None = None,
         progress: bool = True,
         until: Position | None = None,
+        times: TimeRange | None = None,
         decoding: Decoding | None = None,
         search: Search | None = None,
     ) -> None:
-        """`isolation` is None if the user chose no level, which means read_committed."""
+        """`isolation` is None if the user chose no level, which means read_committed.
+
+        With `times`, whose end must be `until`, only the records with those timestamps are written.
+        """
         self.cluster = cluster
         self._isolation, self._until = READ_COMMITTED if isolation is None else isolation, until
         self._isolation_option = next(
@@ -87,6 +95,11 @@ class Reader:
         )
         # The partitions that open transactions kept from being read to their end.
         self.held: dict[PartitionKey, Hold] = {}
+        # The partitions that may have unread records of `times`, each with the offset at which reading stopped.
+        self.uncertain: dict[PartitionKey, int] = {}
+        self._times = times
+        # The offset in each partition from which an open transaction is not waited for.
+        self._awaited: dict[PartitionKey, int] = {}
         # The number of records still to write, or None for no limit.
         self.left = max_records
         # The next offset to read in each partition. A group member commits these offsets.
@@ -110,23 +123,36 @@ class Reader:
         """
         readable = await self.offsets_of(list(starts), END)
         stops = {tp: max(end, ends[tp]) for tp, end in readable.items()}
-        if self._until is not None:
-            limits = await offsets_of(self.cluster, starts, self._until)
-            stops = {tp: min(stop, limits[tp]) for tp, stop in stops.items()}
+        limits = stops if self._until is None else await offsets_of(self.cluster, starts, self._until)
+        rests = {tp: range(max(starts[tp], limits[tp]), stop) for tp, stop in stops.items()}
+        stops = {tp: min(stop, limits[tp]) for tp, stop in stops.items()}
+        self._awaited.update(stops)
+        stops |= await self._range_ends(rests)
         await self.read(starts, {tp: min(stop, readable[tp]) for tp, stop in stops.items()})
         return stops
+
+    async def _range_ends(self, rests: Mapping[PartitionKey, range]) -> dict[PartitionKey, int]:
+        """Return the stop offsets of the partitions that have records of the range in `rests`, and set `uncertain`."""
+        if self._times is None or self._times.until_ms is None:
+            return {}
+        from kbroker.client.search.time_ranges import range_ends
+
+        ends = await range_ends(self.cluster, rests, self._times.until_ms)
+        self.uncertain.update({tp: end.offset for tp, end in ends.items() if end.is_uncertain})
+        return {tp: end.offset for tp, end in ends.items() if end.offset > rests[tp].start}
 
     async def read_held(self, stops: Mapping[PartitionKey, int]) -> None:
         """Read up to `stops` as open transactions end, for at most TRANSACTION_SECONDS_MAX. Then set `held`."""
         now = asyncio.get_running_loop().time
         began, is_announced = now(), not sys.stderr.isatty()
-        while (stops := self._unread(stops)) and now() - began < TRANSACTION_SECONDS_MAX:
+        awaited = {tp: self._awaited[tp] for tp in stops}
+        while self._unread(awaited) and now() - began < TRANSACTION_SECONDS_MAX:
             if not is_announced and now() - began > QUIET_SECONDS:
                 click.echo(f"waiting up to {TRANSACTION_SECONDS_MAX:g} s for open transactions", err=True)
                 is_announced = True
             await asyncio.sleep(TRANSACTION_CHECK_SECONDS)
-            await self._read_released(stops)
-        if stops:
+            await self._read_released(self._unread(stops))
+        if stops := self._unread(stops):
             from kbroker.client.monitoring.open_transactions import Hold, holds
 
             named = await holds(self.cluster, stops)
@@ -206,7 +232,8 @@ class Reader:
                 break
             if not batch.is_control and batch.base_offset not in chunk.aborted:
                 self._bytes += batch.size
-                if not self._write_whole(chunk, batch, end):
+                is_earlier = self._times is not None and self._times.has_none(batch)
+                if not is_earlier and not self._write_whole(chunk, batch, end):
                     await self._write_selected(chunk, batch, end)
             if self.left != 0:
                 self.written[chunk.tp] = batch.next_offset if end is None else min(batch.next_offset, end)
@@ -218,7 +245,10 @@ class Reader:
         if not (whole and is_plain and (self.left is None or self.left >= batch.count)):
             return False
         try:
-            self._sink.batch(chunk.tp, batch)
+            body = body_of(batch)
+            if self._times is not None and not self._times.has_all(batch, body):
+                return False
+            self._sink.batch(chunk.tp, batch, body)
         except Damaged:
             return False
         self.records += batch.count
@@ -228,19 +258,25 @@ class Reader:
         return True
 
     async def _write_selected(self, chunk: Chunk, batch: RecordBatch, end: int | None) -> None:
-        some, damage = _until_damage(batch, chunk.start, end, self._search)
+        some, damage = _until_damage(batch, chunk.start, end, self._search, self._times)
+        blocked = None
         if self._search is not None:
-            some = await self._search.matching(some, self.left)
+            some, blocked = await self._search.matching(some, self.left)
         if self.left is not None:
             some = some[: self.left]
-            self.left -= len(some)
+        if some and self._decoding is None:
+            self._sink.some(chunk.tp, batch, some)
+        elif some and self._decoding and (failed := await self._decoding.write(chunk.tp, batch, some)):
+            some, blocked = [each for each in some if each.offset < failed.offset], failed
         if some:
-            if self._decoding is None:
-                self._sink.some(chunk.tp, batch, some)
-            else:
-                await self._decoding.write(chunk.tp, batch, some)
             self.records += len(some)
             self.written[chunk.tp] = some[-1].offset + 1
+        if self.left is not None:
+            self.left -= len(some)
+        if blocked is not None:
+            self.written[chunk.tp] = blocked.offset
+            words = f"{name_of(chunk.tp)}: stopped at the record at offset {blocked.offset}: {blocked.error}"
+            raise RegistryDown(words, blocked.error.cause)
         if damage is not None and self.left != 0:
             raise ClientError(self._damage_text(chunk.tp, damage, batch))
 
@@ -275,11 +311,11 @@ def _advice_for_groups(cluster: Cluster, partition: str, batch: RecordBatch | No
 
 
 def _until_damage(
-    batch: RecordBatch, start: int, end: int | None, search: Search | None
+    batch: RecordBatch, start: int, end: int | None, search: Search | None, times: TimeRange | None
 ) -> tuple[list[Record], Damaged | None]:
     """Return a batch's records from offset `start` to below `end`, and the first damage in that range or None.
 
-    Only the records before that damage are returned.
+    Only the records before that damage, and within `times`, are returned.
     """
     try:
         body = body_of(batch)
@@ -288,6 +324,8 @@ def _until_damage(
         records, damaged = records_and_damage(batch, body)
     except Damaged as error:
         return [], error
+    if times is not None and not times.has_all(batch, body):
+        records = [each for each in records if times.has(each.timestamp)]
     for each in damaged:
         if each.offsets.stop > start and (end is None or each.offsets.start < end):
             return [record for record in records if start <= record.offset < each.offsets.start], each

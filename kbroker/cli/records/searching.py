@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
@@ -9,12 +10,14 @@ from typing import TYPE_CHECKING
 import click
 
 from kbroker.cli.advice.fixes import say
+from kbroker.cli.common import Failure
 from kbroker.cli.terminal.output import printable
 from kbroker.client.consuming.consumer import name_of
 from kbroker.client.decoding.names import AUTO
 from kbroker.client.decoding.records import RecordDecoder
-from kbroker.client.errors import ClientError
+from kbroker.client.errors import ClientError, RegistryDown
 from kbroker.client.search.batch_filter import Criteria, Search
+from kbroker.client.search.verdicts import Obstacle, Unjudged
 from kbroker.model import PartitionKey
 from kbroker.protocol.record import Record
 from kbroker.text.sizes import counted
@@ -27,24 +30,35 @@ if TYPE_CHECKING:
 def searching(
     criteria: Criteria, *, key_as: str | None, value_as: str | None, catalog: Catalog | None
 ) -> Iterator[Search]:
-    """Yield a `Search` that skips the records it cannot decode.
+    """Yield a `Search`, and raise Failure after it if it has skipped a record that may be a match.
 
-    The first skipped record is reported on stderr immediately, and the total is reported at the end.
+    A record whose schema another run could fetch stops the search, so that a group does not commit it. A record that can
+    never be decoded is skipped, so that it blocks no group. The first skipped record of each kind is reported on stderr
+    immediately, and the totals at the end.
     """
-    unjudged = 0
+    skipped: Counter[Obstacle] = Counter()
+    undecodable_parts: set[str] = set()
 
     def decoder_of(topic: str) -> RecordDecoder:
         # With `is_strict`, an outage or a refusal of the registry fails the search instead of making it skip records.
         schemas = catalog.lookup(say, is_strict=True) if catalog else None
         return RecordDecoder(topic, key_as=key_as or AUTO, value_as=value_as or AUTO, schemas=schemas)
 
-    def on_unjudged(tp: PartitionKey, record: Record) -> None:
-        nonlocal unjudged
-        unjudged += 1
-        if unjudged == 1:
-            words = f"the record at offset {record.offset} was skipped, because the filter cannot decode it"
-            hint = "" if catalog else "; Avro and Protobuf need --schema-registry URL"
-            click.echo(printable(f"{name_of(tp)}: {words}{hint}"), err=True)
+    def on_unjudged(tp: PartitionKey, record: Record, verdict: Unjudged) -> None:
+        part = verdict.part
+        if verdict.obstacle is Obstacle.NO_REGISTRY:
+            raise RegistryDown(
+                f"the filter cannot read its {part}, because {verdict.reason} and no schema registry is configured. "
+                f"Pass --schema-registry URL, or search the stored bytes with --{part}-as text"
+            )
+        skipped[verdict.obstacle] += 1
+        if verdict.obstacle is Obstacle.UNDECODABLE:
+            undecodable_parts.add(part)
+        if skipped[verdict.obstacle] == 1:
+            words = (
+                f"the record at offset {record.offset} was skipped, because the filter cannot read its {part}"
+            )
+            click.echo(printable(f"{name_of(tp)}: {words}: {verdict.reason}"), err=True)
 
     try:
         search = Search(criteria, decoder_of, on_unjudged)
@@ -52,9 +66,20 @@ def searching(
         raise click.BadParameter(printable(str(error)), param_hint="--filter") from None
     try:
         yield search
-    finally:
-        if unjudged > 1:
-            click.echo(
-                f"{counted(unjudged, 'record')} were skipped, because the filter cannot decode them",
-                err=True,
-            )
+    except BaseException:
+        _report(skipped.total())
+        raise
+    _report(skipped[Obstacle.OTHER_FORMAT])
+    if count := skipped[Obstacle.UNDECODABLE]:
+        options = " and ".join(f"--{part}-as" for part in ("key", "value") if part in undecodable_parts)
+        advice = f". If the format was detected wrongly, specify it with {options}" if options else ""
+        raise Failure(
+            f"the search may be incomplete, because {counted(count, 'record')} could not be decoded{advice}"
+        )
+
+
+def _report(skipped: int) -> None:
+    if skipped > 1:
+        click.echo(
+            f"{counted(skipped, 'record')} were skipped, because the filter cannot read them", err=True
+        )

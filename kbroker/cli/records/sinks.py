@@ -12,7 +12,7 @@ import msgspec
 
 from kbroker.cli.records.formats import parse_format
 from kbroker.cli.terminal.output import json_text, printable
-from kbroker.client.consuming.batches import body_of, records_of, values_of
+from kbroker.client.consuming.batches import records_of, values_of
 from kbroker.client.consuming.record_json import document
 from kbroker.model import PartitionKey
 from kbroker.protocol.records import Record, RecordBatch
@@ -21,8 +21,8 @@ from kbroker.protocol.records import Record, RecordBatch
 class Sink(Protocol):
     """Writes consumed records in one output format."""
 
-    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
-        """Write all records of a batch. If the batch cannot be decoded, raise Damaged without writing any record."""
+    def batch(self, tp: PartitionKey, batch: RecordBatch, body: bytes) -> None:
+        """Write all records in a batch's decompressed `body`. If one cannot be decoded, raise Damaged and write none."""
 
     def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         """Write only `records`, which were already decoded from `batch`."""
@@ -34,9 +34,9 @@ class Values:
     def __init__(self, out: BinaryIO, *, safe: bool) -> None:
         self._out, self._safe = out, safe
 
-    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
+    def batch(self, tp: PartitionKey, batch: RecordBatch, body: bytes) -> None:
         """Write the batch's values. Keys and headers are not decoded, which is faster."""
-        self._write(values_of(batch, body_of(batch)))
+        self._write(values_of(batch, body))
 
     def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         self._write([record.value for record in records])
@@ -55,8 +55,8 @@ class Pairs:
     def __init__(self, out: BinaryIO, separator: bytes, *, safe: bool) -> None:
         self._out, self._separator, self._safe = out, separator, safe
 
-    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
-        self.some(tp, batch, records_of(batch, body_of(batch)))
+    def batch(self, tp: PartitionKey, batch: RecordBatch, body: bytes) -> None:
+        self.some(tp, batch, records_of(batch, body))
 
     def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         pieces: list[bytes] = []
@@ -76,8 +76,8 @@ class Formatted:
         self._out = out
         self._parts = parse_format(text, shown if safe else None)
 
-    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
-        self.some(tp, batch, records_of(batch, body_of(batch)))
+    def batch(self, tp: PartitionKey, batch: RecordBatch, body: bytes) -> None:
+        self.some(tp, batch, records_of(batch, body))
 
     def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         parts = self._parts
@@ -94,8 +94,8 @@ class Json:
         self._out, self._safe = out, safe
         self._encode = msgspec.json.Encoder().encode
 
-    def batch(self, tp: PartitionKey, batch: RecordBatch) -> None:
-        self.some(tp, batch, records_of(batch, body_of(batch)))
+    def batch(self, tp: PartitionKey, batch: RecordBatch, body: bytes) -> None:
+        self.some(tp, batch, records_of(batch, body))
 
     def some(self, tp: PartitionKey, batch: RecordBatch, records: list[Record]) -> None:
         encode = self._encode

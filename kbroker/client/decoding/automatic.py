@@ -18,6 +18,8 @@ GZIP_MARK = b"\x1f\x8b\x08"
 MSGPACK_MARK = re.compile(rb"(?:[\x81-\x8f]|\xde\x00[\x10-\xff])[\xa1-\xbf\xd9]")
 # Only this many bytes are checked for control characters. Later control characters are escaped for display.
 SNIFFED_BYTES = 64 << 10
+# The size of a 64-bit integer. A large one cannot be told from a schema id that is followed by three bytes.
+LONG_BYTES = 8
 
 _CONTROL = bytes(set(range(0x20)) - set(b"\t\n\r\x1b"))
 _BEYOND_A_LIMIT = (formats.TOO_DEEP, formats.TOO_LONG_WITH_NAN)
@@ -71,6 +73,11 @@ def by_schema(id: frames.SchemaId, content: bytes, stored: bytes, schemas: Schem
     return Decoded(Form.HEX, stored, (step,), reason)
 
 
+def begins_with_schema_id(data: bytes) -> bool:
+    """Tell whether bytes begin with a zero byte and a schema id that is small enough to be detected."""
+    return len(data) >= FRAME_BYTES and data[:2] == b"\0\0" and any(data[2:FRAME_BYTES])
+
+
 def is_text(data: bytes) -> bool:
     """Tell whether bytes are UTF-8 without control characters."""
     first = data[:SNIFFED_BYTES]
@@ -93,9 +100,9 @@ def _unpacked(data: bytes, schemas: Schemas) -> Decoded:
         return formats.as_msgpack(data)
     if data.startswith(formats.UTF_16_MARKS) or _ASCII_IN_UTF_16.fullmatch(data):
         return as_utf_16(data)
-    if len(data) >= FRAME_BYTES and data[:2] == b"\0\0" and any(data[2:FRAME_BYTES]):
+    if begins_with_schema_id(data):
         framed = as_framed(data, schemas)
-        if len(data) not in (FRAME_BYTES, 8) or (framed.form is Form.JSON and schemas):
+        if len(data) not in (FRAME_BYTES, LONG_BYTES) or (framed.form is Form.JSON and schemas):
             return framed
         if len(data) == FRAME_BYTES:
             return Decoded(Form.HEX, data, reason=framed.reason)

@@ -19,6 +19,7 @@ from kbroker.client.decoding.json_text import PARSED_BYTES_MAX
 # The largest decompressed size of gzip data. Decompression stops there, so a gzip bomb costs only milliseconds.
 UNPACKED_BYTES_MAX = 4 << 20
 TOO_DEEP = "it is nested too deeply"
+NOT_MSGPACK, NOT_UTF_16 = "it is not MessagePack, or cannot be converted to JSON", "it is not UTF-16"
 TOO_LONG_WITH_NAN = (
     "JSON with NaN, Infinity or an unpaired surrogate cannot be decoded "
     f"if it exceeds {PARSED_BYTES_MAX >> 20} MiB"
@@ -112,7 +113,7 @@ def as_msgpack(data: bytes) -> Decoded:
     except RecursionError:
         raise Undecodable(TOO_DEEP) from None
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError):
-        raise Undecodable("it is not MessagePack, or cannot be converted to JSON") from None
+        raise Undecodable(NOT_MSGPACK) from None
 
 
 def from_utf_16(data: bytes) -> bytes:
@@ -122,7 +123,7 @@ def from_utf_16(data: bytes) -> bytes:
     try:
         return data.decode(codec).encode()
     except UnicodeError:
-        raise Undecodable("it is not UTF-16") from None
+        raise Undecodable(NOT_UTF_16) from None
 
 
 def from_gzip(data: bytes) -> bytes:

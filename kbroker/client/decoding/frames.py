@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import NamedTuple, Protocol, TypeVar
 from uuid import UUID
 
 from kbroker.client.decoding.decoded import Decoder, Undecodable
+from kbroker.client.errors import RegistryDown
 from kbroker.protocol.record import Record
 
 T = TypeVar("T")
@@ -23,6 +24,13 @@ class NotFetched(Exception):
 
     def __init__(self, fetch: Callable[[], Awaitable[None]]) -> None:
         self.fetch = fetch
+
+
+class Blocked(NamedTuple):
+    """The record at which a read must stop, because its schema is needed and no registry provides it now."""
+
+    offset: int
+    error: RegistryDown
 
 
 class Schemas(Protocol):

@@ -8,7 +8,6 @@ from typing import NamedTuple
 from kbroker.client.decoding import automatic, formats, frames, internal_topics
 from kbroker.client.decoding.decoded import Decoded, Decoder, Form, Undecodable
 from kbroker.client.decoding.names import AUTO
-from kbroker.protocol.fast_records import has_two_zeros_in_a_part
 from kbroker.protocol.record import Record
 
 
@@ -68,17 +67,9 @@ class RecordDecoder:
         """Decode a header value as text or hex if `value_as` is one of those formats, and otherwise detect its format."""
         return _attempt(self._header, data)
 
-    def may_use_schemas_in(self, body: bytes) -> bool:
-        """Return whether automatic format detection may need a schema for any record in a batch's body."""
-        return bool(self.schemas) and (frames.HEADER_MARK in body or has_two_zeros_in_a_part(body))
-
-    def may_use_schemas_for(self, record: Record) -> bool:
-        """Return whether automatic format detection may need a schema for this record."""
-        return bool(self.schemas) and (
-            (record.value or b"").startswith(b"\0")
-            or (record.key or b"").startswith(b"\0")
-            or any(name in frames.HEADERS.values() for name, _ in record.headers)
-        )
+    def format_of(self, part: str) -> str:
+        """Return the format that was chosen for the "key" or the "value"."""
+        return self.key_as if part == "key" else self.value_as
 
     def beginnings(self, record: Record, size_bytes: int, headers: int, header_bytes: int) -> DecodedRecord:
         """Decode a record, and truncate its key and value to `size_bytes`.

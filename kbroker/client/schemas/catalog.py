@@ -34,7 +34,7 @@ KEPT_MAX, KEPT_CHARACTERS_MAX = 500, 4_000_000
 # therefore rarely wait for a hung registry.
 FAILURE_SECONDS, FAILURE_FACTOR = 2.0, 3
 # A `Lookup` stops querying the registry after this many failed ids, because any binary data may look like a schema id.
-# A strict `Lookup` has no such limit, because the next id may belong to a matching record.
+# A strict `Lookup` without a time limit has no such limit, because the next id may belong to a matching record.
 MISSES_MAX = 100
 
 # The error codes with which a registry reports that a schema or one of its references is missing or invalid.
@@ -51,6 +51,10 @@ class Wanted(NamedTuple):
 
 class UnusableSchema(ClientError):
     """A schema is invalid or exceeds a limit, so it will fail again."""
+
+
+class _NotAsked(ClientError):
+    """A schema was not looked up, because so many lookups have failed that the data probably has no schema ids."""
 
 
 class Known(NamedTuple):
@@ -98,7 +102,7 @@ class Catalog:
         `explain` turns a failure into a message with its fix.
 
         `seconds` limits the total wait for schemas. With `is_strict`, a failed lookup raises ClientError, unless the
-        schema does not exist or cannot be used. A search needs this so that it does not skip records.
+        schema does not exist or cannot be used. A search or a consumer needs this so that it does not skip records.
         """
         return Lookup(self, explain, seconds, is_strict)
 
@@ -217,8 +221,8 @@ class Lookup:
             return ClientError(
                 f"the schema registry at {self._catalog.registry.settings} is slow to respond. Try again"
             )
-        if self._misses >= MISSES_MAX and not self._is_strict:
-            return ClientError(
+        if self._misses >= MISSES_MAX and not (self._is_strict and self._seconds_left == math.inf):
+            return _NotAsked(
                 f"the schema registry is no longer queried, because {MISSES_MAX} schema id lookups failed"
             )
         return None
@@ -228,7 +232,7 @@ class Lookup:
             # Raise a new error, because the cached one would keep the traceback and its records alive.
             if isinstance(found, RegistryDown):
                 raise RegistryDown(str(found), found.cause)
-            raise RegistryDown(f"the search cannot continue without schema {wanted.id}: {found}", found.cause)
+            raise RegistryDown(f"schema {wanted.id} is not available: {found}", found.cause)
         if len(self._decoders) >= KEPT_MAX:
             self._decoders.clear()
         if isinstance(found, Known):
@@ -252,7 +256,7 @@ class _OfSubject:
 
 def _is_lasting(error: ClientError) -> bool:
     """Return whether a lookup failed because of the schema itself, so that a later run would fail too."""
-    return isinstance(error, UnusableSchema) or (
+    return isinstance(error, UnusableSchema | _NotAsked) or (
         isinstance(error, RegistryRefusal) and error.code in _LASTING_CODES
     )
 

@@ -10,9 +10,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from kbroker.client.decoding.frames import NotFetched, with_schemas
+from kbroker.client.decoding.frames import Blocked, NotFetched, with_schemas
 from kbroker.client.decoding.records import RecordDecoder
+from kbroker.client.errors import RegistryDown
 from kbroker.client.search.record_filters import ByExpression, ByHeader, ByShownKey, ByText, Combined, Filter
+from kbroker.client.search.verdicts import Unjudged
 from kbroker.model import PartitionKey
 from kbroker.protocol.record import Record
 
@@ -30,25 +32,26 @@ class Criteria(NamedTuple):
         """Return the combined filter, with the cheapest conditions first. Raises ClientError for an invalid expression."""
         filters: list[Filter] = [ByHeader(*each) for each in self.headers]
         if self.keys:
-            filters.append(Combined([ByShownKey(key, decoder) for key in self.keys], needs_all=False))
+            keys = [ByShownKey(key, decoder) for key in self.keys]
+            filters.append(keys[0] if len(keys) == 1 else Combined(keys, needs_all=False))
         filters += [ByText(text, decoder, only_value=True) for text in self.values]
         filters += [ByText(text, decoder) for text in self.texts]
         filters += [ByExpression(text, decoder) for text in self.expressions]
-        return Combined(filters)
+        return filters[0] if len(filters) == 1 else Combined(filters)
 
 
 class Search:
     """Filters consumed records.
 
     `decoder_of` returns a topic's decoder, and `on_unjudged` is called for each record that is omitted because the
-    filter could not be evaluated.
+    filter could not be evaluated. It may raise RegistryDown to stop the search at that record.
     """
 
     def __init__(
         self,
         criteria: Criteria,
         decoder_of: Callable[[str], RecordDecoder],
-        on_unjudged: Callable[[PartitionKey, Record], None],
+        on_unjudged: Callable[[PartitionKey, Record, Unjudged], None],
     ) -> None:
         self._criteria, self._decoder_of, self._on_unjudged = criteria, decoder_of, on_unjudged
         self._tp, self._filter = ("", 0), criteria.filter(decoder_of(""))
@@ -64,19 +67,26 @@ class Search:
         """Return False if a batch's decompressed records (`body`) cannot contain a match, and need not be decoded."""
         return self._filter.may_match(body)
 
-    async def matching(self, records: Sequence[Record], count_max: int | None) -> list[Record]:
-        """Return up to `count_max` matching records, or all matching records if it is None."""
+    async def matching(
+        self, records: Sequence[Record], count_max: int | None
+    ) -> tuple[list[Record], Blocked | None]:
+        """Return up to `count_max` matching records, or all if it is None, and the record that stopped the search."""
         found: list[Record] = []
         matches = partial(self._filter.matches, self._tp[1])
         for record in records:
             try:
-                is_wanted = matches(record)
-            except NotFetched:
-                is_wanted = await with_schemas(partial(matches, record))
-            if is_wanted is None:
-                self._on_unjudged(self._tp, record)
-            elif is_wanted:
-                found.append(record)
-                if len(found) == count_max:
-                    break
-        return found
+                try:
+                    verdict = matches(record)
+                except NotFetched:
+                    verdict = await with_schemas(partial(matches, record))
+                if verdict is False:
+                    continue
+                if isinstance(verdict, Unjudged):
+                    self._on_unjudged(self._tp, record, verdict)
+                    continue
+            except RegistryDown as error:
+                return found, Blocked(record.offset, error)
+            found.append(record)
+            if len(found) == count_max:
+                break
+        return found, None

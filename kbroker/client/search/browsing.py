@@ -18,6 +18,8 @@ from kbroker.client.consuming.log_reader import Kind, LogReader, Stretch
 from kbroker.client.decoding.frames import NotFetched, with_schemas
 from kbroker.client.decoding.records import DecodedRecord, RecordDecoder
 from kbroker.client.search.record_filters import Filter
+from kbroker.client.search.time_ranges import TimeRange
+from kbroker.client.search.verdicts import Verdict
 from kbroker.client.tasks import all_of, one_ahead
 from kbroker.protocol.compression import CODEC_NAMES
 from kbroker.protocol.markers import COMMIT, marker_in
@@ -109,7 +111,10 @@ class _Lane:
 
 
 class Browser:
-    """Reads a topic in one direction. Transaction markers and aborted records are omitted unless `as_stored` is set."""
+    """Reads a topic in one direction. Transaction markers and aborted records are omitted unless `as_stored` is set.
+
+    With `times`, records with other timestamps are omitted. Damage is never omitted, because it may hide any timestamp.
+    """
 
     def __init__(
         self,
@@ -118,8 +123,10 @@ class Browser:
         backwards: bool = False,
         as_stored: bool = False,
         wanted: Filter | None = None,
+        times: TimeRange | None = None,
         decoder: RecordDecoder | None = None,
     ) -> None:
+        self._times = times
         self._reader, self._decoder = reader, decoder or RecordDecoder(reader.topic)
         self._backwards, self._as_stored, self._wanted = backwards, as_stored, wanted
 
@@ -245,9 +252,13 @@ class Browser:
                 # the records' timestamps.
                 last = next((batch for batch, kind in stretch.batches[::-1] if kind != Kind.MARKER), None)
                 if last is not None and (self._backwards or last.next_offset <= lane.at):
-                    lane.time_ms = last.max_timestamp
+                    lane.time_ms = self._within_times(last.max_timestamp, lane)
                 if time.monotonic() >= until:
                     return
+
+    def _within_times(self, time_ms: int, lane: _Lane) -> int | None:
+        """Return how far a partition has been read in time. A record outside the range says nothing about that."""
+        return time_ms if self._times is None or self._times.has(time_ms) else lane.time_ms
 
     def _stretches(
         self, partition: int, offsets: range, span: int, until: float = math.inf
@@ -283,24 +294,25 @@ class Browser:
             damaged = () if kind == Kind.MARKER else notes
             header = None
             for record in records:
+                is_judged = True
                 try:
-                    is_wanted = is_judged = (
+                    verdict: Verdict = (
                         wanted is None or record.offset in damaged or wanted.matches(partition, record)
                     )
                 except NotFetched:
-                    is_wanted, is_judged = True, False
-                if is_wanted:
+                    verdict, is_judged = True, False
+                if verdict:
                     header = header or _header_of(batch)
                     sizes = len(record.key or b""), len(record.value or b""), len(record.headers)
                     note = notes.get(record.offset, "")
-                    yield record, Entry(partition, record, kind, header, *sizes, note), bool(is_judged)
+                    yield record, Entry(partition, record, kind, header, *sizes, note), is_judged
                 else:
-                    yield record, None, is_wanted is not None
+                    yield record, None, verdict is False
 
     async def _judged_with_schemas(self, entry: Entry) -> tuple[Entry | None, bool]:
         assert self._wanted is not None
-        is_wanted = await with_schemas(partial(self._wanted.matches, entry.partition, entry.record))
-        return entry if is_wanted else None, is_wanted is not None
+        verdict = await with_schemas(partial(self._wanted.matches, entry.partition, entry.record))
+        return entry if verdict else None, isinstance(verdict, bool)
 
     def _records(
         self, batch: RecordBatch, kind: Kind, offsets: range
@@ -311,7 +323,10 @@ class Browser:
         """
         records: list[Record] = []
         notes: dict[int, str] = {}
+        times = self._times
         if kind == Kind.MARKER:
+            if times is not None and not times.has(batch.max_timestamp):
+                return iter(()), notes
             marker = marker_in(batch.view)
             notes[batch.base_offset] = (
                 "emptied" if marker is None else "commit" if marker.kind == COMMIT else "abort"
@@ -319,8 +334,11 @@ class Browser:
         else:
             try:
                 body = body_of(batch)
-                if not self._wanted or self._wanted.may_match(body):
+                is_earlier = times is not None and times.has_none(batch)
+                if not is_earlier and (not self._wanted or self._wanted.may_match(body)):
                     records, damaged = records_and_damage(batch, body)
+                    if times is not None and not times.has_all(batch, body):
+                        records = [each for each in records if times.has(each.timestamp)]
                     notes = {each.offsets.start: str(each) for each in damaged}
             except Damaged as error:
                 notes[batch.base_offset] = str(error)

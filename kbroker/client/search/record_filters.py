@@ -2,8 +2,8 @@
 
 No filter runs user-supplied code or regular expressions.
 
-A filter evaluates records as its `RecordDecoder` displays them. `matches` returns None if the filter cannot be
-evaluated on a record.
+A filter evaluates records as its `RecordDecoder` displays them. `matches` returns `Unjudged` if the filter
+cannot be evaluated on a record.
 """
 
 from __future__ import annotations
@@ -22,7 +22,16 @@ from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.producing.partitioners import PARTITIONERS, partition_of
 from kbroker.client.search.text_matching import Needle, folded
-from kbroker.protocol.record import Record
+from kbroker.client.search.verdicts import (
+    Obstacle,
+    SchemaMarks,
+    Unjudged,
+    Verdict,
+    may_be_long,
+    unread,
+    worse,
+)
+from kbroker.protocol.records import Record, varint
 
 FIELDS = ("key", "value", "headers", "partition", "offset", "timestamp")
 EXAMPLE = "value.total > `100` && headers.source == 'web'"
@@ -36,6 +45,7 @@ GROWTH_MAX = 20
 _CHAINS = ("subexpression", "index_expression", "projection", "filter_projection", "value_projection", "pipe")
 _TEXT_FUNCTIONS = ("starts_with", "ends_with", "contains", "length")
 _STRING_OR_SPACES = re.compile(r'("(?:[^"\\]|\\.)*+"?)|\s+')
+_INTEGER = re.compile(r"-?[0-9]{1,19}")
 _NAME_AFTER_A_DOT = re.compile(r"\.([^\W\d]\w*(?:-\w+)*)")
 
 
@@ -45,8 +55,8 @@ class Filter(Protocol):
     def may_match(self, body: bytes) -> bool:
         """Return False if a batch's decompressed records (`body`) cannot contain a match, and need not be decoded."""
 
-    def matches(self, partition: int, record: Record) -> bool | None:
-        """Return whether a record matches, or None if the filter cannot be evaluated on it."""
+    def matches(self, partition: int, record: Record) -> Verdict:
+        """Return whether a record matches, or why the filter cannot be evaluated on it."""
 
 
 class ByText:
@@ -54,45 +64,56 @@ class ByText:
 
     def __init__(self, text: str, decoder: RecordDecoder, *, only_value: bool = False) -> None:
         self._needle, self._decoder, self._only_value = Needle(text), decoder, only_value
+        # Eight bytes that may be an integer or Avro data can hide a number, but hardly a word.
+        self._is_number = _INTEGER.fullmatch(text.strip()) is not None
+        parts = ["value"] if only_value else ["key", "value"]
+        self._marks = SchemaMarks(decoder, parts, with_longs=self._is_number)
 
     def may_match(self, body: bytes) -> bool:
         """Return whether a record in this batch body may contain the text after decoding."""
         return (
             not self._decoder.goes_by_marks
             or self._needle.may_be_in_batch(body)
-            or self._decoder.may_use_schemas_in(body)
+            or self._marks.may_be_in_batch(body)
         )
 
-    def matches(self, partition: int, record: Record) -> bool | None:
+    def matches(self, partition: int, record: Record) -> Verdict:
         """Return whether the decoded record contains the text.
 
-        Return None if it was not found but a part was undecodable.
+        Return `Unjudged` if it was not found but a part was undecodable.
         """
         needle, decoder = self._needle, self._decoder
-        stored = [record.key or b"", record.value or b""]
-        for name, data in record.headers:
-            stored += (name.encode(), data or b"")
-        if (
-            decoder.goes_by_marks
-            and not needle.may_be_in_parts(stored)
-            and not decoder.may_use_schemas_for(record)
-        ):
-            return False
-        is_judged = True
-        for part in self._parts_of(record):
-            if part and needle.is_in(part):
-                return True
-            if part and part.form is Form.HEX and part.reason:
-                is_judged = False
-        is_in_names = not self._only_value and any(needle.is_in_text(name) for name, _ in record.headers)
-        return is_in_names or (False if is_judged else None)
-
-    def _parts_of(self, record: Record) -> Iterator[Decoded | None]:
-        """Decode one part at a time, so that a record's parts are never in memory together."""
-        yield self._decoder.value(record)
+        stored = [record.value or b""]
         if not self._only_value:
-            yield self._decoder.key(record)
-            yield from (self._decoder.header(data) for _, data in record.headers)
+            stored.append(record.key or b"")
+            for name, data in record.headers:
+                stored += (name.encode(), data or b"")
+        if decoder.goes_by_marks and not needle.may_be_in_parts(stored) and not self._marks.are_in(record):
+            return False
+        unjudged = None
+        for name, part in self._parts_of(record):
+            if part is None:
+                continue
+            if needle.is_in(part):
+                return True
+            if (found := unread(decoder, record, name, part)) is not None and self._is_hidden(part, found):
+                unjudged = worse(unjudged, found)
+        if not self._only_value and any(needle.is_in_text(name) for name, _ in record.headers):
+            return True
+        return False if unjudged is None else unjudged
+
+    def _is_hidden(self, part: Decoded, found: Unjudged) -> bool:
+        """Return whether a part that was not decoded completely may contain the text."""
+        if found.obstacle is Obstacle.NO_REGISTRY:
+            return True
+        return part.form is Form.HEX and (self._is_number or not may_be_long(part))
+
+    def _parts_of(self, record: Record) -> Iterator[tuple[str, Decoded | None]]:
+        """Decode one part at a time, so that a record's parts are never in memory together."""
+        yield "value", self._decoder.value(record)
+        if not self._only_value:
+            yield "key", self._decoder.key(record)
+            yield from (("header", self._decoder.header(data)) for _, data in record.headers)
 
 
 class ByKey:
@@ -121,14 +142,23 @@ class ByShownKey:
         self._text, self._folded, self._decoder = text, folded(text).strip(), decoder
         self._stored = _encodings_of(text)
         self._binary = self._stored - {text.encode()}
-        self._by_text, self._needle = ByText(text, decoder), Needle(text)
+        self._needle = Needle(text)
+        # Eight bytes that may be an integer or Avro data are compared as an integer. They can hide the key only if it
+        # may be Avro data of three bytes.
+        self._may_be_short = not _INTEGER.fullmatch(text) or len(text) <= 2 or len(varint(int(text))) == 3
+        self._marks = SchemaMarks(decoder, ["key"], with_longs=self._may_be_short)
 
     def may_match(self, body: bytes) -> bool:
         """Return whether a batch's decompressed records may contain a matching key."""
-        return self._by_text.may_match(body) or any(each in body for each in self._binary)
+        return (
+            not self._decoder.goes_by_marks
+            or self._needle.may_be_in_batch(body)
+            or any(each in body for each in self._binary)
+            or self._marks.may_be_in_batch(body)
+        )
 
-    def matches(self, partition: int, record: Record) -> bool | None:
-        """Return whether the record's key matches, or None if the key cannot be decoded.
+    def matches(self, partition: int, record: Record) -> Verdict:
+        """Return whether the record's key matches, or `Unjudged` if the key cannot be decoded.
 
         For a JSON key, whitespace outside strings is ignored.
         """
@@ -138,7 +168,7 @@ class ByShownKey:
         if (
             decoder.goes_by_marks
             and not self._needle.may_be_in_parts([record.key or b""])
-            and not decoder.may_use_schemas_for(record)
+            and not self._marks.are_in(record)
         ):
             return False
         key = decoder.key(record)
@@ -151,7 +181,8 @@ class ByShownKey:
         # A schema's string type is displayed with JSON quotes.
         if text == self._text or (key.schema_name and text == f'"{self._text}"'):
             return True
-        return None if key.form is Form.HEX and key.reason else False
+        found = unread(decoder, record, "key", key)
+        return False if found is None or (may_be_long(key) and not self._may_be_short) else found
 
 
 def _compact(text: str) -> str:
@@ -207,16 +238,17 @@ class Combined:
         """Return whether a batch's decompressed records may contain a match for the combined filters."""
         return (all if self._needs_all else any)(each.may_match(body) for each in self._filters)
 
-    def matches(self, partition: int, record: Record) -> bool | None:
-        """Combine the filters' results. Return None if the outcome depends on a filter that could not be evaluated."""
-        result: bool | None = self._needs_all
+    def matches(self, partition: int, record: Record) -> Verdict:
+        """Combine the filters' verdicts. Return `Unjudged` if the outcome depends on such a verdict."""
+        unjudged = None
         for each in self._filters:
             found = each.matches(partition, record)
-            if found is None:
-                result = None
-            elif found != self._needs_all:
+            if found is self._needs_all:
+                continue
+            if not isinstance(found, Unjudged):
                 return found
-        return result
+            unjudged = worse(unjudged, found)
+        return self._needs_all if unjudged is None else unjudged
 
 
 class ByExpression:
@@ -247,7 +279,7 @@ class ByExpression:
             else set(_fields_at_the_top(tree))
         )
         self._parts = [each for each in (("key", decoder.key), ("value", decoder.value)) if each[0] in named]
-        self._names_headers = "headers" in named
+        self._decoder, self._names_headers = decoder, "headers" in named
         self._opened, self._texts = set(_opened_fields(tree)), set(_fields_used_as_text(tree))
         self._names_envelope = any(
             node["type"] == "field" and node["value"] in ("payload", "schema") for node in _nodes(tree)
@@ -258,47 +290,53 @@ class ByExpression:
         """Return True, because an expression can only be evaluated on decoded records."""
         return True
 
-    def matches(self, partition: int, record: Record) -> bool | None:
+    def matches(self, partition: int, record: Record) -> Verdict:
         """Evaluate the expression.
 
-        Return None if the result depends on a key or value that could not be decoded as JSON.
+        Return `Unjudged` if the result depends on a key or value that could not be decoded as JSON.
         """
         values: dict[str, Any] = {
             "partition": partition,
             "offset": record.offset,
             "timestamp": record.timestamp,
         }
-        is_judged = True
-        unread = set()  # fields whose members the expression accesses, but that are not JSON
+        unjudged = None
+        opaque = set()  # fields whose members the expression accesses, but that are not JSON
         for name, decode in self._parts:
             if (part := decode(record)) is None:
                 continue
             value = values[name] = self._parsed(name, part)
-            if isinstance(value, str) and name in self._opened:
-                unread.add(name)
-            if isinstance(value, str) and (part.form is Form.HEX or name in self._opened):
-                is_judged = False
+            found = unread(self._decoder, record, name, part)
+            needs_registry = found is not None and found.obstacle is Obstacle.NO_REGISTRY
+            is_opaque = name in self._opened and (needs_registry or isinstance(value, str))
+            if is_opaque:
+                opaque.add(name)
+            if needs_registry or is_opaque or (isinstance(value, str) and part.form is Form.HEX):
+                unjudged = worse(unjudged, _not_json(name) if found is None else found)
             elif self._names_envelope and part.steps == ("connect",):
                 values[name] = _with_envelope(value, getattr(record, name))
         if self._names_headers:
             headers = ((name, self._header(data)) for name, data in record.headers)
             values["headers"] = {name: each and each.text for name, each in headers}
-        if not self._is_true(self._expression, values):
-            return False if is_judged else None
+        is_true = self._is_true(self._expression, values)
+        if unjudged is None or (is_true and not opaque):
+            return is_true
+        if not is_true:
+            return unjudged
         try:
-            return True if not unread or self._verdict(self._expression.parsed, values, unread) else None
+            return self._verdict(self._expression.parsed, values, opaque) or unjudged
         except RecursionError:
-            return None
+            return unjudged
 
-    def _verdict(self, node: Any, values: dict[str, Any], unread: set[str]) -> bool | None:
+    def _verdict(self, node: Any, values: dict[str, Any], opaque: set[str]) -> bool | None:
         """Evaluate logical operators with SQL's three-valued logic.
 
-        A condition that accesses a field in `unread` is None.
+        A condition that accesses a field in `opaque` is None.
         """
         if node["type"] not in ("not_expression", "and_expression", "or_expression"):
             condition = type(self._expression)("", node)
-            return self._is_true(condition, values) if unread.isdisjoint(_opened_fields(node)) else None
-        verdicts = [self._verdict(child, values, unread) for child in node["children"]]
+            return self._is_true(condition, values) if opaque.isdisjoint(_opened_fields(node)) else None
+        verdicts = [self._verdict(child, values, opaque) for child in node["children"]]
         if node["type"] == "not_expression":
             return None if verdicts[0] is None else not verdicts[0]
         decisive = node["type"] == "or_expression"
@@ -324,6 +362,10 @@ class ByExpression:
         except (ValueError, RecursionError):
             return part.data.decode(errors="replace")
         return part.data.decode() if name in self._texts and isinstance(value, int | float) else value
+
+
+def _not_json(part: str) -> Unjudged:
+    return Unjudged(Obstacle.OTHER_FORMAT, part, "it is not JSON")
 
 
 def _with_envelope(payload: Any, stored: bytes) -> Any:

@@ -54,7 +54,7 @@ ROUND_RECORDS_MAX, ROUND_SECONDS = 1000, 2.0
 WRITE_SECONDS_MAX = 8.5
 PREVIEW_RECORDS = 10
 # The fields that differ between the previews, the rounds and the attempts of one send.
-DERIVED = ("at", "end", "to", "count", "sent", "skipped", "unconfirmed", "handled", "skip", "in_doubt")
+DERIVED = ("at", "end", "to", "now", "count", "sent", "skipped", "unconfirmed", "handled", "skip", "in_doubt")
 
 _RecordId = tuple[int, int]  # a source record's partition and offset
 _RECORD_ID = re.compile(r"([0-9]{1,10}):([0-9]{1,19})")
@@ -113,7 +113,7 @@ class _Round(NamedTuple):
 
     def fields(self, page: Page, start: Cursor, progress: _Progress) -> dict[str, object]:
         """Return the fields of a request that continues this send at `start`."""
-        bounds = {"end": cursor_text(self.ends, ""), "incarnation": self.selection.incarnation}
+        bounds = {"end": cursor_text(self.ends, ""), **self.selection.continuation}
         return {**chosen_in(page), **bounds, **progress.fields(start)}
 
 

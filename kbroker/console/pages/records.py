@@ -7,6 +7,7 @@ search by sending further requests.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncIterator
 from contextlib import aclosing
@@ -47,6 +48,8 @@ FIRST_SEARCH_SECONDS, SEARCH_SECONDS = 0.2, 1.0
 # Each search request first fetches the topic's metadata and offsets, which dominates on a slow link. A follow-up
 # request may therefore run for this multiple of its setup time, up to a limit well below the page timeout.
 STEP_SETUP_FACTOR, STEP_SECONDS_MAX = 5, 5.0
+# A page of a range of times shows the records that it has found after this time.
+RANGE_SECONDS = 3.0
 # The browser's script drops the rows of a live tail beyond this number, the oldest first.
 TAIL_ROWS_MAX = 200
 DOWNLOAD_CHUNK_BYTES = 64 << 10
@@ -106,19 +109,34 @@ async def _one_page(page: Page, selection: Selection) -> Listing:
     as_stored = bool(page.text("stored"))
     before = selection.cursor(page, "before", selection.ends)
     after = selection.cursor(page, "after", selection.start or selection.beginnings)
-    forwards, backwards = (selection.browser(backwards=way, as_stored=as_stored) for way in (False, True))
+    times, reader = selection.span.times, selection.reader
+    if times is not None and times.from_ms is not None and selection.start is not None:
+        reader = _reader_from(page, selection, selection.start)  # all records before From are older
+    forwards, backwards = (
+        selection.browser(backwards=way, as_stored=as_stored, reader=reader) for way in (False, True)
+    )
+    # Any number of records outside a range of times may lie between two records of the range.
+    seconds = math.inf if times is None else RANGE_SECONDS
     low = None if before is not None else after or selection.start
     if low is None:
         high = before or selection.ends
-        entries, low, _ = await backwards.page(high, RECORDS)
+        entries, low, _ = await backwards.page(high, RECORDS, seconds)
         entries.reverse()
     else:
-        entries, high, _ = await forwards.page(low, RECORDS)
+        entries, high, _ = await forwards.page(low, RECORDS, seconds)
     return Listing(
         entries[::-1] if selection.start is None else entries,
         older=_url_at(page, selection, "before", low) if backwards.offsets_left(low) else None,
         newer=_url_at(page, selection, "after", high) if forwards.offsets_left(high) else None,
     )
+
+
+def _reader_from(page: Page, selection: Selection, start: Cursor) -> LogReader:
+    bounds = {
+        partition: each._replace(start=max(each.start, start[partition]))
+        for partition, each in selection.reader.bounds.items()
+    }
+    return LogReader(page.cluster, page.name, bounds)
 
 
 async def _search(page: Page, selection: Selection, began: float) -> Listing:
@@ -149,11 +167,7 @@ async def _tail(page: Page, selection: Selection) -> Listing:
     since = selection.cursor(page, "since", selection.beginnings)
     if selection.is_recreated:
         since = selection.beginnings
-    bounds = {
-        partition: each._replace(start=max(each.start, since[partition] if since else 0))
-        for partition, each in selection.reader.bounds.items()
-    }
-    reader = LogReader(page.cluster, page.name, bounds)
+    reader = _reader_from(page, selection, since or selection.beginnings)
     browser = selection.browser(backwards=True, as_stored=bool(page.text("stored")), reader=reader)
     found = await browser.page(selection.ends, RECORDS, SEARCH_SECONDS if since else FIRST_SEARCH_SECONDS)
     unjudged = _so_far(page, selection, "unjudged") + found.unjudged
@@ -168,7 +182,7 @@ async def _tail(page: Page, selection: Selection) -> Listing:
         tail=_url_at(page, selection, "since", selection.ends, unjudged=unjudged, missed=missed),
         skipped=skipped,
         gap=page.here(
-            **dict.fromkeys(("live", "since", "unjudged", "missed", "from", "until")),
+            **dict.fromkeys(("live", "since", "unjudged", "missed", "from", "until", "now")),
             **place,
             incarnation=selection.incarnation,
         ),
@@ -184,7 +198,7 @@ def _url_at(page: Page, selection: Selection, field: str, cursor: Cursor, **tota
     previous = next(filter(None, map(page.fields.get, (field, *others))), "")
     text = cursor_text(cursor, "" if selection.is_recreated else previous)
     counts = {name: count or None for name, count in totals.items()}
-    return page.here(**(others | {field: text}), incarnation=selection.incarnation, **counts)
+    return page.here(**(others | {field: text}), **selection.continuation, **counts)
 
 
 def _so_far(page: Page, selection: Selection, total: str) -> int:
@@ -234,8 +248,8 @@ async def download(page: Page) -> Response:
     """Send the selected records as `kbroker consume --output json` prints them.
 
     A file cannot say which records it omits. A page therefore explains that first if a transaction holds records
-    back, or if the filter cannot be evaluated on some of the first records. Checking all records would read the
-    selection twice, so a later record of that kind aborts the download instead.
+    back, if the end of a range of times is uncertain, or if the filter cannot be evaluated on some of the first
+    records. Checking all records would read the selection twice, so a later record of that kind aborts the download.
     """
     selection = await selection_of(page, await page.cluster.topic(page.name), is_whole=True)
     is_partial = bool(page.text("partial"))
@@ -250,7 +264,7 @@ async def download(page: Page) -> Response:
         found = await browser.page(start, CHECKED_MATCHES_MAX, CHECK_SECONDS)
         unjudged, unchecked = found.unjudged, browser.offsets_left(found.cursor)
     omissions = selection.omissions(unjudged)
-    if not is_partial and (omissions.held or omissions.unjudged):
+    if not is_partial and (omissions.held or omissions.unjudged or omissions.uncertain):
         return page.render(
             "download_held.html", status=409, omissions=omissions, unchecked=unchecked, chosen=chosen_in(page)
         )
@@ -271,7 +285,14 @@ class _Download(StreamingResponse):
 async def _wait_for_transactions(page: Page, selection: Selection) -> None:
     """Wait briefly for the transactions that hold back selected records, and update the last stable offsets."""
     deadline, bounds = time.monotonic() + TRANSACTION_SECONDS, selection.reader.bounds
-    while (held := selection.omissions().held) and time.monotonic() < deadline:
+
+    def awaited() -> list[int]:
+        limits = selection.span.first_later  # reading past a later record waits for no transaction
+        return [
+            each for each in selection.omissions().held if bounds[each].stable < limits.get(each, math.inf)
+        ]
+
+    while (held := awaited()) and time.monotonic() < deadline:
         await asyncio.sleep(TRANSACTION_POLL_SECONDS)
         tps = [(page.name, partition) for partition in held]
         stables = await known_offsets(page.cluster, tps, LATEST, isolation=READ_COMMITTED)

@@ -3,6 +3,9 @@
 Offsets mean nothing in a topic that was recreated under the same name. A URL or form with cursors therefore also has the
 topic's *incarnation*, and `Selection.cursor` ignores the cursors of another incarnation.
 
+A time in From or Until selects records by their timestamps. An age such as 15m would select other records in each
+request, so a URL or form with cursors also has the time of the first request, `now`.
+
 `Selection.omissions` lists what a result cannot include, and the macro `omissions` shows that list on every page.
 """
 
@@ -22,6 +25,7 @@ from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.search.browsing import Browser, Cursor
 from kbroker.client.search.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
+from kbroker.client.search.time_ranges import TimeRange, range_ends, time_range
 from kbroker.console.page import Leaderless, Page
 from kbroker.console.record_form import bytes_of_hex
 from kbroker.console.submissions import digest_of
@@ -32,9 +36,11 @@ SEARCHES = {"text": "Text", "jmespath": "JMESPath", "key": "Key", "key-hex": "Ke
 OFFSET_DIGITS_MAX = 19
 # The query parameters that select and decode records.
 PARAMETERS = ("q", "by", "partition", "from", "until", "key_as", "as")
-# The maximum time that a page waits for schemas. After that, the affected records are shown as hex, and the registry
-# requests continue in the background for the next page.
+# The maximum time that a page waits for schemas. After that, the affected records are shown as hex, or a search
+# that needs them fails. The registry requests continue in the background for the next page.
 SCHEMA_SECONDS = 2.0
+# The field `now` may be this far in the future, in case the clock was set back.
+CLOCK_SKEW_MS = 24 * 3600 * 1000
 
 
 class Omissions(NamedTuple):
@@ -44,6 +50,20 @@ class Omissions(NamedTuple):
     silent: list[int]  # the partitions without a reachable leader
     held: dict[int, int]  # by partition, the number of offsets that an open transaction holds back
     unjudged: int  # the number of records on which the filter could not be evaluated
+    uncertain: list[
+        int
+    ]  # the partitions that were not read to their end, although their timestamps are out of order
+
+
+class Span(NamedTuple):
+    """The meaning of From and Until, apart from the end offsets, which the reader has."""
+
+    start: Cursor | None = None  # the position to read forward from, or None to show the newest records first
+    times: TimeRange | None = None
+    now_ms: int | None = None  # the time from which the ages in `times` were counted
+    # The offset of the first record at or after Until, in the partitions that are read beyond that record.
+    first_later: Mapping[int, int] = {}
+    uncertain: tuple[int, ...] = ()  # see `Omissions`
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +74,19 @@ class Selection:
     partitions: list[int]
     decoder: RecordDecoder
     wanted: Filter | None
-    start: Cursor | None  # the position to read forward from, or None to show the newest records first
+    span: Span
     incarnation: str  # a digest of the cluster id and the topic id
     is_recreated: bool  # whether the request has another incarnation
+
+    @property
+    def start(self) -> Cursor | None:
+        """The position to read forward from, or None to show the newest records first."""
+        return self.span.start
+
+    @property
+    def continuation(self) -> dict[str, object]:
+        """The fields that give the cursors in a URL or a form their meaning."""
+        return {"incarnation": self.incarnation, **({"now": self.span.now_ms} if self.span.times else {})}
 
     @property
     def silent(self) -> list[int]:
@@ -85,7 +115,7 @@ class Selection:
             for partition, bounds in self.reader.bounds.items()
             if (count := len(range(max(start[partition], bounds.stable), bounds.end)))
         }
-        return Omissions(self.is_recreated, self.silent, held, unjudged)
+        return Omissions(self.is_recreated, self.silent, held, unjudged, list(self.span.uncertain))
 
     def deleted_after(self, cursor: Cursor) -> int:
         """Return the number of offsets from `cursor` onwards that have been deleted from the start of the log."""
@@ -100,6 +130,7 @@ class Selection:
             backwards=backwards,
             as_stored=as_stored,
             wanted=self.wanted,
+            times=self.span.times,
             decoder=self.decoder,
         )
 
@@ -113,16 +144,17 @@ async def selection_of(
     partition's leader is down.
     """
     one = page.integer("partition", 0, len(topic.partitions) - 1)
-    decoder = decoder_of(page, is_whole=is_whole and bool(page.fields.get("q")))
-    wanted = _filter_of(page, decoder)
+    # The filter has its own decoder, because a failing registry must stop a search, but not the display of its matches.
+    seconds = math.inf if is_whole else SCHEMA_SECONDS
+    decoder, wanted = decoder_of(page), _filter_of(page, decoder_of(page, strict_seconds=seconds))
     # A key search reads every partition too. A key's partition depends on the producer and on the partition count.
     partitions = list(range(len(topic.partitions))) if one is None else [one]
     bulk_bytes = 0 if wanted is None else BULK_BYTES
     reader = await LogReader.open(page.cluster, page.name, partitions, bulk_bytes=bulk_bytes)
-    start = await _apply_range(page, reader) if has_range else None
+    span = await _apply_range(page, reader) if has_range else Span()
     incarnation = digest_of(page.cluster.cluster_id, id_of(topic))
     is_recreated = page.text("incarnation") not in ("", incarnation)
-    selection = Selection(reader, partitions, decoder, wanted, start, incarnation, is_recreated)
+    selection = Selection(reader, partitions, decoder, wanted, span, incarnation, is_recreated)
     if is_whole and selection.silent:
         raise Leaderless(
             f"{page.name}-{selection.silent[0]} has no reachable leader. Choose another partition"
@@ -142,33 +174,51 @@ def end_at(reader: LogReader, ends: Mapping[int, int]) -> None:
         reader.bounds[partition] = Bounds(start, min(stable, end), end)
 
 
-def decoder_of(page: Page, *, is_whole: bool = False, topic: str | None = None) -> RecordDecoder:
-    """Return the decoder for the query parameters `as` and `key_as`. Without `key_as`, text or hex also applies to keys."""
+def decoder_of(page: Page, *, strict_seconds: float | None = None, topic: str | None = None) -> RecordDecoder:
+    """Return the decoder for the query parameters `as` and `key_as`. Without `key_as`, text or hex also applies to keys.
+
+    With `strict_seconds`, the decoder raises RegistryDown if the registry fails or takes longer than that in total.
+    """
     value_as = page.text("as") if page.text("as") in FORMATS else AUTO
     key_as = page.text("key_as") or (value_as if value_as in ("text", "hex") else AUTO)
-    seconds, catalog = math.inf if is_whole else SCHEMA_SECONDS, page.catalog
-    schemas = catalog.lookup(page.console.explain, seconds=seconds, is_strict=is_whole) if catalog else None
+    seconds, is_strict, catalog = strict_seconds or SCHEMA_SECONDS, strict_seconds is not None, page.catalog
+    schemas = catalog.lookup(page.console.explain, seconds=seconds, is_strict=is_strict) if catalog else None
     return RecordDecoder(
         topic or page.name, key_as=key_as if key_as in FORMATS else AUTO, value_as=value_as, schemas=schemas
     )
 
 
-async def _apply_range(page: Page, reader: LogReader) -> Cursor | None:
-    """Make the reader end at Until, and return the cursor at From. Raises ClientError if From is after Until."""
-    first, last = (_position_in(page, field, reader) for field in ("from", "until"))
-    # An age such as 15m moves on, and may pass Until while a search or a send continues from its cursor.
-    if first and last and position_text.is_after(first, last) and not page.text("incarnation"):
+async def _apply_range(page: Page, reader: LogReader) -> Span:
+    """Make the reader end at Until, and return the rest of the range. Raises ClientError if From is after Until."""
+    now_ms = page.integer("now", 0, page.now_ms + CLOCK_SKEW_MS) or page.now_ms
+    first, last = (_position_in(page, field, reader, now_ms) for field in ("from", "until"))
+    if first and last and position_text.is_after(first, last):
         raise ClientError(
             f"From ({page.text('from')}) is after Until ({page.text('until')}), so no record can match. Swap them"
         )
     start = None if first is None else await _cursor_at(page, first, reader)
-    if last is not None:
-        end_at(reader, await _cursor_at(page, last, reader))
-    return start
+    span = Span(start, time_range(first, last), now_ms)
+    if last is None:
+        return span
+    limits = await _cursor_at(page, last, reader)
+    if span.times is not None and span.times.until_ms is not None:
+        rests = {
+            (page.name, each): range(max(limit, start[each] if start else 0), reader.bounds[each].end)
+            for each, limit in limits.items()
+        }
+        ends = await range_ends(page.cluster, rests, span.times.until_ms)
+        further = {tp[1]: end.offset for tp, end in ends.items() if end.offset > rests[tp].start}
+        span = span._replace(
+            first_later={each: limits[each] for each in further},
+            uncertain=tuple(tp[1] for tp, end in ends.items() if end.is_uncertain),
+        )
+        limits |= further
+    end_at(reader, limits)
+    return span
 
 
-def _position_in(page: Page, field: str, reader: LogReader) -> Position | None:
-    where = position_of(page, field)
+def _position_in(page: Page, field: str, reader: LogReader, now_ms: int) -> Position | None:
+    where = position_of(page, field, now_ms)
     if where is None:
         return None
     end = max((each.end for each in reader.bounds.values()), default=0)
@@ -184,10 +234,10 @@ async def _cursor_at(page: Page, where: Position, reader: LogReader) -> Cursor:
     return {partition: offset for (_, partition), offset in offsets.items()}
 
 
-def position_of(page: Page, field: str) -> Position | None:
+def position_of(page: Page, field: str, now_ms: int | None = None) -> Position | None:
     """Parse a field as a position in the command line's syntax, such as "end" or "15m". Return None if it is empty."""
     try:
-        return position_text.parse(page.text(field), page.now_ms) if page.text(field) else None
+        return position_text.parse(page.text(field), now_ms or page.now_ms) if page.text(field) else None
     except ValueError as error:
         raise ClientError(str(error)) from None
 

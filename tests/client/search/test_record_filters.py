@@ -9,11 +9,14 @@ from confluent_kafka import Producer
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.search.record_filters import EXAMPLE, ByExpression, ByKey, ByShownKey, ByText
+from kbroker.client.search.verdicts import Obstacle, Unjudged
 from kbroker.protocol.record import Record
 from kbroker.testing import Broker
 from tests.support.serialized import JAVA
 
 AUTOMATIC = RecordDecoder()
+NOT_JSON = Unjudged(Obstacle.OTHER_FORMAT, "value", "it is not JSON")
+NO_REGISTRY = Unjudged(Obstacle.NO_REGISTRY, "value", "it has schema id 7")
 ORDER = Record(
     7,
     1000,
@@ -99,26 +102,26 @@ def test_a_wrong_expression_is_refused_with_its_fix(expression, fix):
         (b"\xff", b"{}", "value.total", False),
         (None, None, "value.total", False),
         (None, b"plain", "value == 'other'", False),
-        (None, b"plain", "value.total", None),
-        (None, b"plain", "value.status != 'paid'", None),
-        (None, b"\0\0\0\0\x07\x06Ada\x02", "value.name == 'Ada'", None),
+        (None, b"plain", "value.total", NOT_JSON),
+        (None, b"plain", "value.status != 'paid'", NOT_JSON),
+        (None, b"\0\0\0\0\x07\x06Ada\x02", "value.name == 'Ada'", NO_REGISTRY),
     ],
     ids=lambda each: repr(each)[:30],
 )
 def test_an_expression_sees_what_is_shown_and_does_not_judge_what_it_cannot_read(
     key, value, expression, expected
 ):
-    assert expected is ByExpression(expression, AUTOMATIC).matches(0, ORDER._replace(key=key, value=value))
+    assert expected == ByExpression(expression, AUTOMATIC).matches(0, ORDER._replace(key=key, value=value))
 
 
 @pytest.mark.parametrize(
     "expression, expected",
     [
-        ("value.status != 'ok'", None),
-        ("!(value.status == 'ok')", None),
-        ("value | status != 'ok'", None),
-        ("key == 'Anne' && value.status == `null`", None),
-        ("key == 'Bert' || !value.status", None),
+        ("value.status != 'ok'", NO_REGISTRY),
+        ("!(value.status == 'ok')", NO_REGISTRY),
+        ("value | status != 'ok'", NO_REGISTRY),
+        ("key == 'Anne' && value.status == `null`", NO_REGISTRY),
+        ("key == 'Bert' || !value.status", NO_REGISTRY),
         ("key == 'Anne' || value.status != 'ok'", True),
         ("!(key == 'Bert' && value.status == 'ok')", True),
         ("contains(value, 'ok')", True),
@@ -129,7 +132,7 @@ def test_an_expression_sees_what_is_shown_and_does_not_judge_what_it_cannot_read
 def test_an_expression_matches_avro_only_if_that_holds_whatever_its_fields_are(expression, expected):
     avro = ORDER._replace(value=b"\0\0\0\0\x07\x04ok\x01\x02")
 
-    assert expected is ByExpression(expression, AUTOMATIC).matches(0, avro)
+    assert expected == ByExpression(expression, AUTOMATIC).matches(0, avro)
 
 
 @pytest.mark.parametrize("shown_as", ["text", "hex"])
@@ -140,7 +143,9 @@ def test_an_expression_still_parses_json_that_is_shown_as_text_or_hex(shown_as):
 def test_a_text_search_does_not_judge_a_value_that_is_too_large_to_unpack():
     record = ORDER._replace(value=gzip.compress(b"needle" * 1_000_000))
 
-    assert [None, True] == [ByText(text, AUTOMATIC).matches(0, record) for text in ("needle", "anne")]
+    unjudged, found = (ByText(text, AUTOMATIC).matches(0, record) for text in ("needle", "anne"))
+
+    assert (Obstacle.UNDECODABLE, True) == (unjudged.obstacle, found)
 
 
 @pytest.mark.parametrize("text", ["anneweb", "to tal", "1 20"])
