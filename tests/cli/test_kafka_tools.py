@@ -249,6 +249,31 @@ def test_exported_offsets_are_read_back_from_a_file_saved_on_windows(tool, topic
     assert exported == tool(f"{reset} --all-topics --to-current --export").out
 
 
+def test_a_file_without_groups_resets_only_a_single_selected_group(tool, broker, topic, tmp_path):
+    def offsets():
+        return [broker.committed_offsets(group)[topic, 0] for group in (first, second)]
+
+    first, second, plan = f"{topic}-a", f"{topic}-b", tmp_path / "plan.csv"
+    reset = f"kafka-consumer-groups @ --reset-offsets --from-file {plan} --execute"
+    broker.produce(topic, "a", "b", "c", partition=0)
+    for group in first, second:
+        broker.commit_offsets(group, topic)
+
+    for lines in f"{topic},0,1\n", f"{first},{topic},0,2\n{topic},0,1\n":
+        plan.write_text(lines)
+        for groups in "--all-groups", f"--group {first} --group {second}":
+            assert "Pass exactly one --group" in tool(f"{reset} {groups}", code=1).err
+    assert [3, 3] == offsets()
+
+    plan.write_text(f"{topic},0,1\n")
+    tool(f"{reset} --group {first} --group {first}")
+    assert [1, 3] == offsets()
+    plan.write_text(f"{second},{topic},0,2\n")
+    tool(f"{reset} --group {first} --group {second}")
+    assert [1, 2] == offsets()
+    assert f"unselected group {second}, which are ignored" in tool(f"{reset} --group {first}").err
+
+
 def test_a_bad_line_in_a_file_of_offsets_is_named(tool, tmp_path):
     (tmp_path / "plan.csv").write_text("t,0,1\nt;1;1\n")
 
