@@ -50,7 +50,8 @@ def test_new_records_and_commits_do_not_make_a_question_outdated(broker, visitor
     commit(broker.bootstrap_servers, topic, topic, 1)
 
     assert 303 == confirm(visitor, path, question).status
-    assert topic not in broker.topics() or not broker.records(topic)
+    left = [each.value for each in broker.records(topic)] if topic in broker.topics() else None
+    assert {"delete": None, "empty": [b"later"]}[action] == left
 
 
 def test_a_config_that_was_changed_meanwhile_is_shown_before_it_is_replaced(running, visitor, topic):
@@ -120,7 +121,7 @@ def test_deleting_and_emptying_count_the_records_and_name_the_groups(broker, vis
         f"The committed offsets of groups {topic}-behind, {topic}-done in {topic} will be deleted."
         in deleting
     )
-    assert "It has about 2 records now" in emptying
+    assert "It has about 2 records. Records that arrive later are kept." in emptying
     assert f"Some of these records have not been read by group {topic}-behind." in emptying
 
 

@@ -61,6 +61,10 @@ async def lockouts_by(cluster: Cluster, new: Sequence[Acl]) -> Lockouts:
     try:
         present = await as_enforced(cluster, await acl_calls.describe(cluster, filters))
     except KafkaError as error:
+        if (
+            error.code is ErrorCode.SECURITY_DISABLED
+        ):  # creating the ACLs reports this, or an earlier obstacle
+            return Lockouts([])
         if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
             raise
         return Lockouts(
