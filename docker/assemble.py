@@ -43,8 +43,9 @@ PYC_HEADER = MAGIC_NUMBER + (1).to_bytes(4, "little")
 PROGRAMS = ("python3", "bash", "busybox", "nc", "openssl")
 UNUSED_STDLIB = """
 __pycache__ __phello__ _pyrepl config-3* curses dbm ensurepip idlelib pydoc* sqlite3 test tkinter turtle* unittest venv
-xmlrpc doctest.py pdb.py sitecustomize.py _pydecimal.py _pydatetime.py _pyio.py
+xmlrpc doctest.py pdb.py bdb.py trace.py sitecustomize.py _pydecimal.py _pydatetime.py _pyio.py
 imaplib.py mailbox.py modulefinder.py pickletools.py poplib.py pyclbr.py smtplib.py tabnanny.py
+_interpchannels*.so _multibytecodec*.so
 _codecs_*.so _ctypes_test*.so _curses*.so _dbm*.so _sqlite3*.so _test*.so _xx*.so readline*.so xx*.so
 """
 # rich needs the first three for Markdown and syntax highlighting; kbroker uses only its cell widths and progress bars.
