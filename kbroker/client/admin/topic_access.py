@@ -86,8 +86,11 @@ async def readers_of(
         cluster, [*acls, *await acl_calls.describe(cluster, [AclFilter(Resource.CLUSTER)])]
     )
     policies, gaps = await policies_of(cluster)
-    serves_replicas = OWN_FEATURE not in (await cluster.any()).features
-    rules = (TopicRules(topic, found, policies, serves_replicas=serves_replicas) for topic in topics)
+    is_kafka = OWN_FEATURE not in (await cluster.any()).features
+    rules = (
+        TopicRules(topic, found, policies, serves_replicas=is_kafka, builds_principals=is_kafka)
+        for topic in topics
+    )
     return Readers([row for each in rules for row in each.rows(principal)], gaps)
 
 
@@ -134,7 +137,8 @@ async def policies_of(cluster: Cluster) -> tuple[dict[int, Policy], list[str]]:
 class TopicRules:
     """The ACLs and the brokers' policies that decide who may read one topic. Does no I/O.
 
-    With `serves_replicas`, a client with CLUSTER_ACTION may fetch as a follower, as in Apache Kafka.
+    With `serves_replicas`, a client with CLUSTER_ACTION may fetch as a follower, as in Apache Kafka. With
+    `builds_principals`, a plugin of the brokers may give clients principals whose type is not `User`.
     """
 
     def __init__(
@@ -144,7 +148,9 @@ class TopicRules:
         policies: Mapping[int, Policy],
         *,
         serves_replicas: bool = False,
+        builds_principals: bool = False,
     ) -> None:
+        self._builds_principals = builds_principals
         self._topic, self._serves_replicas = topic, serves_replicas
         self._names = {Resource.TOPIC: topic, Resource.CLUSTER: CLUSTER_NAME}
         self._acls: defaultdict[str, list[Acl]] = defaultdict(list)  # by principal
@@ -171,6 +177,10 @@ class TopicRules:
         return [acl for each in dict.fromkeys((principal, EVERYBODY)) for acl in self._acls.get(each, ())]
 
     def _rows_of(self, principal: str) -> Iterator[Access]:
+        if not principal.startswith("User:") and not self._builds_principals:
+            reason = "this principal matches nobody, because only User: principals can log in"
+            yield Access(self._topic, principal, WILDCARD, False, reason)
+            return
         elsewhere = self._verdict(principal, OTHER_ADDRESS)
         yield Access(self._topic, principal, WILDCARD, *elsewhere)
         enclosing: list[tuple[Network, tuple[bool | None, str]]] = []
@@ -190,6 +200,11 @@ class TopicRules:
         for node, policy in self._policies.items():
             nodes[by_policy[policy]].append(node)
         may_read, reason = min(nodes, key=lambda each: (True, None, False).index(each[0]))
+        if may_read is not False and not principal.startswith("User:"):
+            may_read, reason = (
+                None,
+                f"{reason}, but only if principal.builder.class gives a client this principal",
+            )
         if len(nodes) > 1:
             some = nodes[may_read, reason]
             reason += f" (on broker{'s' * (len(some) > 1)} {', '.join(map(str, some))})"
@@ -220,6 +235,8 @@ class TopicRules:
         reason = f"{denials} overrides {grants}" if denials and grants else denials or "no ACL allows READ"
         if allows(index, Resource.CLUSTER, Operation.ALTER):
             reason += ", but may change the ACLs, with ALTER on the cluster"
+        if policy.super_users is None:
+            reason += ". This does not apply to a super user"
         return False, reason
 
     def _deciding(self, principal: str, address: str) -> tuple[str, str]:

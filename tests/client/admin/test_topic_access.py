@@ -98,6 +98,17 @@ def test_cluster_action_lets_a_user_read_only_where_followers_use_fetch():
     assert [True, False] == [row[2] for row in rows(allow("CLUSTER_ACTION", "CLUSTER"), serves_replicas=True)]
 
 
+def test_a_principal_that_is_not_a_user_matches_nobody_unless_a_plugin_may_build_it():
+    devs = allow("READ", "TOPIC", "orders")._replace(principal="Group:devs")
+    ops = deny("READ", "TOPIC", "orders")._replace(principal="Group:ops")
+
+    [own, others], built = rows(devs), rows(devs, ops, builds_principals=True)
+
+    assert (("Group:devs", "*", False), True, NOBODY_ELSE) == (own[:3], "matches nobody" in own[3], others)
+    assert [None, False, False] == [row[2] for row in built]
+    assert "only if principal.builder.class" in built[0][3]
+
+
 def test_brokers_that_disagree_are_named():
     policies = [CLOSED, Policy(frozenset({"User:old"}), False), Policy(frozenset({"User:old"}), False)]
 
