@@ -138,7 +138,9 @@ async def changes(session: Session, numbers: tuple[int, ...], as_commands: bool,
         response = await describe_changes(cluster, request)
         entries = _numbered(session, response.entries, numbers)
         if as_commands or session.json:
-            reverts = await reverts_of(cluster, entries, session.commands, together=not session.json)
+            reverts = await reverts_of(
+                cluster, entries, session.commands, topic=request.topic, together=not session.json
+            )
     if session.json:
         beside = {"complete_since": _time_text(response.complete_since_ms), "has_more": response.has_more}
         rows = (_row(each) | _exact(each, revert) for each, revert in zip(entries, reverts, strict=True))

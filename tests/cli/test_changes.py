@@ -299,6 +299,30 @@ def test_a_reset_is_reverted_with_one_command_for_all_old_offsets(cli, broker, a
     assert {0: 4, 1: 2, 2: 1} == offsets(broker, name)
 
 
+def test_with_a_topic_only_the_offsets_in_that_topic_are_reverted(cli, broker, admin, raw, name):
+    other = f"{name}-other"
+    for topic in name, other:
+        filled(broker, topic, (5,))
+    member = join(raw, name)
+    assert (0, 0) == (commit(raw, name, {(name, 0): 4, (other, 0): 3}, member), member.leave())
+    moved = [TopicPartition(topic, 0, 1) for topic in (name, other)]
+    done(admin.alter_consumer_group_offsets([ConsumerGroupTopicPartitions(name, moved)]))
+    change = newest(cli, "reset-offsets", "--topic", name)
+
+    printed = cli("changes", change["number"], "--topic", name, "--commands")
+    paste(cli, printed.out)
+
+    assert {(name, 0): 4, (other, 0): 1} == broker.committed_offsets(name)
+    assert (change["revert"], 2) == (printed.out.splitlines(), len(change["values"]))
+    assert f"To revert those in {other} too, select the change without a topic" in printed.err
+    paste(cli, cli("changes", change["number"], "--commands").out)
+    assert {(name, 0): 4, (other, 0): 3} == broker.committed_offsets(name)
+
+    done(admin.delete_consumer_groups([name]))
+    deletion = newest(cli, "delete", "--topic", name)
+    assert [f"this brings back the whole group, including its offsets in {other}"] == deletion["notes"]
+
+
 def test_each_deletion_of_a_group_points_to_its_own_entry_or_to_its_offsets(cli, broker, admin, name):
     filled(broker, name)
     for count, offset in enumerate([1, 2], 1):

@@ -11,6 +11,7 @@ from kbroker.cli import main
 from kbroker.testing import Broker
 from tests.support.console import console
 from tests.support.trashing import overrides
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 GROUP = " <script>x</script>\u202e"
@@ -74,6 +75,22 @@ def test_a_groups_page_leads_to_its_changes_in_which_its_name_stays_text(broker,
     rows = page.body.decode().partition("<table")[2]
     assert "(not set) -> 50000" in page.text
     assert ("<script>" not in rows, "\u202e" not in rows, "\\u202e" in rows) == (True, True, True)
+
+
+def test_with_a_topic_a_reset_is_reverted_only_in_that_topic(broker, visitor):
+    for name in "a", "b":
+        broker.create_topic(name)
+    run(
+        broker,
+        *["group", "reset-offsets", "both", "--topic", "a", "--topic", "b", "--to", "earliest", "--execute"],
+    )
+
+    [revert, _] = eventually(
+        lambda: commands_in(visitor.get("/changes", topic="a", group="both")),
+        such_that=lambda found: len(found) > 1,
+    )
+
+    assert (True, False) == ("a:0" in revert, "b:0" in revert)
 
 
 def test_a_brokers_page_leads_to_its_changes(broker, visitor):

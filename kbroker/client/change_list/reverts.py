@@ -7,6 +7,7 @@ and the rest of the list, because a command would overwrite any later change of 
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
+from copy import copy
 from typing import NamedTuple
 from uuid import UUID
 
@@ -36,11 +37,24 @@ class Kept(NamedTuple):
 
 
 async def reverts_of(
-    cluster: Cluster, entries: Sequence[ChangeEntry], commands: ClusterCommands, *, together: bool = False
+    cluster: Cluster,
+    entries: Sequence[ChangeEntry],
+    commands: ClusterCommands,
+    *,
+    topic: str | None = None,
+    together: bool = False,
 ) -> list[Revert]:
-    """Return the revert of each entry. With `together`, the entries are reverted in one go, newest first."""
+    """Return the revert of each entry. With `together`, the entries are reverted in one go, newest first.
+
+    `topic` is the topic by which the entries were selected. A group's offsets in other topics are then not reverted.
+    """
     kept = await _kept(cluster, entries)
+    narrowed = [_narrowed(each, topic) for each in entries]
+    entries = [entry for entry, _ in narrowed]
     reverts = [revert_of(each, kept, commands) for each in entries]
+    for revert, (_, notes) in zip(reverts, narrowed, strict=True):
+        if revert.commands:
+            revert.notes += notes
     if any(each.commands for each in reverts):
         undone = {
             each.number for each, revert in zip(entries, reverts, strict=True) if together and revert.commands
@@ -48,6 +62,20 @@ async def reverts_of(
         everything = (await describe_changes(cluster, request_for())).entries
         _note_later_changes(entries, reverts, [each for each in everything if each.number not in undone])
     return reverts
+
+
+def _narrowed(entry: ChangeEntry, topic: str | None) -> tuple[ChangeEntry, list[str]]:
+    """Return an entry without its offsets in other topics, and a note about them. A deleted group comes back whole."""
+    others = ", ".join(sorted(set(_topics_in(entry)) - {topic}))
+    if topic is None or not others:
+        return entry, []
+    if entry.action == Action.DELETE:
+        return entry, [f"this brings back the whole group, including its offsets in {others}"]
+    narrow = copy(entry)
+    narrow.values = [each for each in entry.values if each.name == topic]
+    return narrow, [
+        f"this reverts only the offsets in {topic}. To revert those in {others} too, select the change without a topic"
+    ]
 
 
 async def _kept(cluster: Cluster, entries: Sequence[ChangeEntry]) -> Kept:

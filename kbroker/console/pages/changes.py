@@ -48,7 +48,7 @@ async def list_all(page: Page) -> Response:
         why_none="",
         filters=FILTERS,
         is_filtered=bool(given),
-        reverts=await reverts_of(page.cluster, rows.items, page.commands.for_messages),
+        reverts=await reverts_of(page.cluster, rows.items, page.commands.for_messages, topic=request.topic),
         response=response,
         gaps=gaps_of(response),
         name_of=name_of,
