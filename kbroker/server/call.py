@@ -88,6 +88,7 @@ class Caller(Protocol):
     members: list[tuple[str, str]] | None
     has_used_acks_0: bool
     has_sent_api_versions_v0: bool
+    number: int
 
 
 class RequestTrace(Protocol):
@@ -173,6 +174,11 @@ class Call:
     def note_api_versions_v0(self) -> None:
         """Record that the client sent ApiVersions v0. A broker that is shutting down uses this to recognize kafka-go."""
         self._caller.has_sent_api_versions_v0 = True
+
+    def connection_number(self, new: Callable[[], int]) -> int:
+        """Return the number that identifies the client's connection. `new` is called only if it has none yet."""
+        self._caller.number = self._caller.number or new()
+        return self._caller.number
 
     def note_use(self, kind: int, name: str) -> None:
         """Record an authorized use of a topic or group for DescribeClients. `kind` is a constant from `recent_uses`."""

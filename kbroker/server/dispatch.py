@@ -83,6 +83,7 @@ class Peer:
         "listener",
         "lost",
         "members",
+        "number",
         "prefix",
         "principal",
         "received_bytes",
@@ -116,6 +117,7 @@ class Peer:
         self.members: list[tuple[str, str]] | None = None
         self.has_used_acks_0 = False
         self.has_sent_api_versions_v0 = False
+        self.number = 0  # identifies the connection in the list of changes, or 0 before its first reset
         # The cached leading bytes of the last fast-path Produce, if it had a single batch. Reset when the client id
         # changes.
         self.prefix: RequestPrefix | None = None

@@ -420,6 +420,7 @@ class _Test:
     members: list[tuple[str, str]] | None = None
     has_used_acks_0: bool = False
     has_sent_api_versions_v0: bool = False
+    number: int = 0
 
     def __init__(self, listener: str = "PLAINTEXT") -> None:
         self.listener = listener

@@ -64,11 +64,15 @@ def complete_since(state, now_ms=NOW):
         lambda number: (*OPERATOR[:2], "tests"),
         lambda number: ("User:tests", OPERATOR[1], f"adminclient-{number}"),
         lambda number: (OPERATOR[0], "192.0.2.2", f"adminclient-{number}"),
+        lambda number: (*OPERATOR[:2], f"producer-{number}"),
+        lambda number: (*OPERATOR[:2], f"test_{UUID(bytes=Random(number).randbytes(16))}_x{number:X}0"),
     ],
     ids=[
         "another client id",
         "another principal with many client ids",
         "another address with many client ids",
+        "numbered client ids",
+        "client ids with UUIDs",
     ],
 )
 def test_a_test_suite_displaces_only_its_own_oldest_entries(state, client_of):
@@ -88,6 +92,21 @@ def test_a_test_suite_displaces_only_its_own_oldest_entries(state, client_of):
     assert not {f"test-{since}-{at}" for at in range(5)} <= set(found)
 
 
+@pytest.mark.parametrize(
+    "ids", [("a-1", "a-22"), ("a_1f.x", "a_F2e.x"), (f"a-{UUID(int=1)}", f"a-{UUID(int=2**128 - 1)}")]
+)
+def test_a_family_of_client_ids_loses_its_oldest_entry_whichever_id_has_it(state, monkeypatch, ids):
+    note(state, *[named("kept")] * 5, client=(*OPERATOR[:2], "b-1"))
+    note(state, named("oldest"), named("second"), client=(*OPERATOR[:2], ids[0]))
+    note(state, *[named("newer")] * 3, client=(*OPERATOR[:2], ids[1]))
+    for limit in "BYTES_MAX", "_BYTES_AFTER_DROP":
+        monkeypatch.setattr(stored, limit, state.parts.changes.stored.size_bytes)
+
+    note(state, named("newer"), client=(*OPERATOR[:2], ids[1]))
+
+    assert [*["kept"] * 5, "second", *["newer"] * 4] == names(state)
+
+
 def test_a_state_from_a_snapshot_continues_like_the_original_and_counts_its_size_exactly(state, monkeypatch):
     monkeypatch.setattr(stored, "BYTES_MAX", 6000)
     monkeypatch.setattr(stored, "_BYTES_AFTER_DROP", 5000)
@@ -95,7 +114,7 @@ def test_a_state_from_a_snapshot_continues_like_the_original_and_counts_its_size
     for number in range(500):
         copy, saved = ClusterState.restore(before := state.snapshot()), state.saved()
         time_ms += random.choice([1, 1, 1, 30 * DAY_MS])
-        client = (random.choice("ab"), random.choice("ab"), random.choice("abé"))
+        client = (random.choice("ab"), random.choice("ab"), random.choice("abé12"))
         entry = random.choice([named(str(number)), cut("t", number, number + 1)])
 
         for each in state, copy:
@@ -295,6 +314,7 @@ def cut(topic, old, new):
         ([cut("t", 1, 2)], cut("t", 5, 6), 0, True),
         ([reset(1, 2)], reset(2, 3), MERGE_MS + 1, False),
         ([reset(1, 2)], reset(5, 3), 0, False),
+        ([reset(1, 2, connection=1)], reset(2, 3, connection=2), 0, False),
         ([reset(1, 2)], reset(2, 1), 0, False),
         ([reset(1, 2)], reset(2, 3, "other"), 0, False),
         ([reset(1, 2, omitted=1)], reset(2, 3), 0, False),

@@ -429,6 +429,61 @@ def test_the_commits_of_one_client_become_one_entry_with_one_proposal_a_minute(s
     assert 151 == resets(sim)[0][0]
 
 
+def test_resets_on_different_connections_are_separate_and_recorded_at_once(single):
+    sim = single.sim
+    for old, new in (100, 60), (60, 0):
+        sim.client.disconnect()
+        move = ("offset", "t", 0, str(old), str(new))
+        single.expect(committing("g", "t", new), ("group", "g", "reset-offsets", move))
+
+    sim.stop(sim[0])
+    sim.start()
+    single.ask(committing("g", "t", 30))
+    sim.run(HOLD_SECONDS + 1)
+    assert [("100", "60"), ("60", "0"), ("0", "30")] == [each[1][-2:] for each in resets(sim)]
+
+
+def test_a_client_that_reconnects_for_each_commit_causes_few_proposals_a_minute(single):
+    sim = single.sim
+    for minute in 1, 2:
+        index = sim[0].node.cluster._index
+        for offset in range(1, 51):
+            sim.client.disconnect()
+            single.ask(committing("g", "t", 100 * minute + offset))
+            sim.run(1)
+        sim.run(11)
+        assert 7 >= sim[0].node.cluster._index - index
+
+    assert [1, 1, 1, 1, 1, 45, 1, 1, 1, 1, 46] == [each[0] for each in resets(sim)]
+
+
+def test_two_connections_that_take_turns_have_one_entry_each(single):
+    sim = single.sim
+    workers = [sim.new_client("worker") for _ in range(2)]
+    for step in range(1, 31):
+        for partition, worker in enumerate(workers):
+            sim.wait(worker.commit("g", "t", partition, 200 + step))
+        sim.run(5)
+
+    sim.run(HOLD_SECONDS)
+
+    assert [(30, ("offset", "t", 0, "100", "230")), (30, ("offset", "t", 1, "200", "230"))] == resets(sim)
+
+
+def test_a_deletion_follows_the_held_resets_of_all_connections_in_their_order(single):
+    sim = single.sim
+    first, second = (sim.new_client("client") for _ in range(2))
+    for offset, client in enumerate([first, second, second, first]):
+        sim.wait(client.commit("g", "t", 0, offset))
+        sim.run(1)
+
+    single.ask(forgetting("g", "t", 0))
+    sim.run(0.5)
+
+    by_number = sorted(described(sim, group="g").entries, key=lambda each: each.number)
+    assert [("100", "0"), ("0", "2"), ("2", "3"), ("3", None)] == [row(each)[3][-2:] for each in by_number]
+
+
 def test_a_reset_and_its_undoing_stay_apart_and_a_shutdown_records_the_held_one(single):
     sim = single.sim
     single.ask(committing("g", "t", 0))

@@ -57,6 +57,7 @@ CALLER = {
     "client_id": "raw",
     "ip": "127.0.0.1",
     "uses": None,
+    "number": 0,
 }
 
 TURNS_MAX = 10_000  # of the loop, for one request

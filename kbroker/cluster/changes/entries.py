@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from kbroker.cluster.commands import QuotaEntity
 from kbroker.protocol.messages.changes import HIDDEN, Action
@@ -21,6 +21,7 @@ _COUNTS_BYTES = 12
 # Only this many values are tried, which is more than an entry can hold.
 _CANDIDATES_MAX = 700
 NO_PARTITION = -1
+ANY_CONNECTION = 0
 
 # None means that a value is not set, and True that it is set but secret.
 Setting = str | int | bool | None
@@ -44,6 +45,8 @@ class Entry(msgspec.Struct, array_like=True, omit_defaults=True, gc=False):
     is_name_cut: bool = False
     requests: int = 1
     earlier_ms: int = 0  # the time from the first merged request to the last
+    # Identifies the connection that made a reset, because only the resets of one connection are merged.
+    connection: int = ANY_CONNECTION
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -71,15 +74,20 @@ def encode(entry: Entry) -> bytes:
     """Encode an entry in at most ENTRY_BYTES_MAX. A value is never shortened, because a user may restore it."""
     count = len(entry.values) + len(entry.acls)
     is_small = count < 8 and len(entry.name) <= NAME_CHARS_MAX
-    if is_small and len(encoded := _encode(entry)) <= ENTRY_BYTES_MAX:
+    if is_small and len(encoded := _packed(entry)) <= ENTRY_BYTES_MAX:
         return encoded
     short = replace(entry, values=[], acls=[])
     if len(entry.name) > NAME_CHARS_MAX:
         short.name, short.entity, short.is_name_cut = entry.name[:NAME_CHARS_MAX], (), True
-    room = ENTRY_BYTES_MAX - _COUNTS_BYTES - len(_encode(replace(short, earlier_ms=short.earlier_ms or 1)))
+    room = ENTRY_BYTES_MAX - _COUNTS_BYTES - len(_packed(replace(short, earlier_ms=short.earlier_ms or 1)))
     short.values, short.acls = _fitting_values(entry.values, room), _fitting(entry.acls, room)
     short.omitted += count - len(short.values) - len(short.acls)
-    return _encode(short)
+    return _packed(short)
+
+
+def _packed(entry: Entry) -> bytes:
+    """Encode an entry. The last field is omitted if it is not set, so that older commands still give the same bytes."""
+    return _encode(astuple(entry)[:-1] if entry.connection == ANY_CONNECTION else entry)
 
 
 def _fitting_values(values: list[Value], room: int) -> list[Value]:

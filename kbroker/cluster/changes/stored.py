@@ -2,9 +2,10 @@
 
 The list stores encoded entries by client, so that loading a snapshot decodes none of them.
 
-A full list drops the oldest entry of the client that uses the most space, so that a test suite cannot displace an
-operator's change. Clients are compared first by principal and address, and only then by client id, because a program can
-use a new client id for each request.
+A full list drops the oldest entry of the program that uses the most space, so that a test suite cannot displace an
+operator's change. A program can use a new client id for each request. So programs are compared first by principal and
+address, and then by family of client ids. The ids of a family differ only in parts with digits, as `adminclient-7` and
+`adminclient-8` do.
 
 The state has no clock, so entries expire by the times in commands. An entry is deleted only once two commands that are a
 day apart both find it expired, so that a clock that is wrong for a while deletes nothing. Until then, readers hide it.
@@ -12,10 +13,11 @@ day apart both find it expired, so that a clock that is wrong for a while delete
 
 from __future__ import annotations
 
+import re
 from bisect import insort
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
-from heapq import heapify, heappop, heappush, heapreplace
+from heapq import heappop, heappush, heapreplace
 from operator import attrgetter
 from struct import Struct
 from typing import NamedTuple
@@ -27,11 +29,18 @@ from kbroker.cluster.snapshot import ChangeList
 
 DAY_MS = 86_400_000
 KEEP_MS = 90 * DAY_MS
-# The size limit, which includes the estimated overhead in memory. A full list has about 7,000 typical entries.
+# The size limit, which includes the estimated overhead in memory. A full list has about 7,000 typical entries,
+# or fewer than 2,000 if each has its own client id.
 BYTES_MAX = 1 << 20
 # A full list shrinks to this size, so that the clients need not be compared again for every new entry.
 _BYTES_AFTER_DROP = BYTES_MAX - (16 << 10)
 _ENTRY_OVERHEAD_BYTES, _CLIENT_OVERHEAD_BYTES = 48, 400
+# A UUID, some of whose parts may have only letters, or a word with a digit. Only ASCII counts, because brokers must agree
+# even if their versions of Unicode differ.
+_NUMBERED_PART = re.compile(
+    r"(?<![a-z0-9])(?:[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[a-z]*[0-9][a-z0-9]*)",
+    re.ASCII | re.IGNORECASE,
+)
 # Repeated changes are merged only if they are at most this far apart.
 MERGE_MS = 10 * 60_000
 # An entry is held back for at most a minute. If it seems much later than that, a clock is wrong.
@@ -51,6 +60,10 @@ class Stored(NamedTuple):
 
     def entry(self) -> Entry:
         return entries.decode(self.data[_HEADER.size :])
+
+
+# The latest entry for each subject, name and connection.
+_Latest = dict[tuple[str, str, int], tuple[Stored, Entry]]
 
 
 def newest_first(changes: ChangeList, now_ms: int) -> list[Stored]:
@@ -124,12 +137,12 @@ def _merge(changes: ChangeList, client: Client, notes: Iterable[Note]) -> list[N
     """Remove the client's entries that these notes continue, and return the notes with those entries merged in."""
     result: list[Note] = []
     removed: set[bytes] = set()
-    latest: dict[tuple[str, str], tuple[Stored, Entry]] | None = None
+    latest: _Latest | None = None
     for time_ms, encoded in notes:
         entry = entries.decode(encoded)
         if entries.repeats(entry):
-            latest = _latest_by_resource(changes, client, time_ms) if latest is None else latest
-            before, earlier = latest.pop((entry.subject, entry.name), (None, entry))
+            latest = _mergeable(changes, client, time_ms) if latest is None else latest
+            before, earlier = latest.pop((entry.subject, entry.name, entry.connection), (None, entry))
             if before and abs(time_ms - before.time_ms) <= MERGE_MS and entries.continues(earlier, entry):
                 removed.add(before.data)
                 result.append(
@@ -142,16 +155,18 @@ def _merge(changes: ChangeList, client: Client, notes: Iterable[Note]) -> list[N
     return result
 
 
-def _latest_by_resource(
-    changes: ChangeList, client: Client, time_ms: int
-) -> dict[tuple[str, str], tuple[Stored, Entry]]:
-    """Return the client's latest entry for each resource that it has changed shortly before `time_ms`."""
-    latest: dict[tuple[str, str], tuple[Stored, Entry]] = {}
+def _mergeable(changes: ChangeList, client: Client, time_ms: int) -> _Latest:
+    """Return the client's repeatable entries from shortly before `time_ms` that no other kind of change has followed."""
+    latest: _Latest = {}
+    closed: set[tuple[str, str]] = set()
     for each in _with_headers(client, reversed(changes.by_client.get(client, []))):
         if each.time_ms < time_ms - 2 * MERGE_MS:
             break
         entry = each.entry()
-        latest.setdefault((entry.subject, entry.name), (each, entry))
+        if not entries.repeats(entry):
+            closed.add((entry.subject, entry.name))
+        elif (entry.subject, entry.name) not in closed:
+            latest.setdefault((entry.subject, entry.name, entry.connection), (each, entry))
     return latest
 
 
@@ -173,23 +188,36 @@ def _note_drop(changes: ChangeList, data: bytes) -> None:
 
 def _drop_for_space(changes: ChangeList) -> None:
     """Drop entries until the list has room. Sizes are negative in the heaps, so that the largest comes first."""
-    clients: defaultdict[tuple[str, str], list[tuple[int, bytes, Client]]] = defaultdict(list)
+    # Each client's oldest entry, by principal, address and family. An entry begins with its number, so it sorts by age.
+    oldest: defaultdict[Client, list[tuple[bytes, Client]]] = defaultdict(list)
+    sizes: Counter[Client] = Counter()
     for client, own in changes.by_client.items():
-        # Of two clients with the same size, the one with the older entry comes first.
-        clients[client[:2]].append((-_size_of(client, own), own[0], client))
-    sources = [(sum(each[0] for each in some), source) for source, some in clients.items()]
-    heapify(sources)
-    for some in clients.values():
-        heapify(some)
+        family = (*client[:2], _NUMBERED_PART.sub("0", client[2]))
+        heappush(oldest[family], (own[0], client))
+        sizes[family] -= _size_of(client, own)
+    families: defaultdict[tuple[str, str], list[tuple[int, bytes, Client]]] = defaultdict(list)
+    for family, size in sizes.items():
+        # Of two families with the same size, the one with the older entry comes first.
+        heappush(families[family[:2]], (size, oldest[family][0][0], family))
+    sources = sorted((sum(each[0] for each in some), source) for source, some in families.items())
     while changes.size_bytes > _BYTES_AFTER_DROP:
         source_size, source = sources[0]
-        size, _, client = heappop(clients[source])
-        own = changes.by_client[client]
-        _note_drop(changes, oldest := own.pop(0))
-        freed = len(oldest) + _ENTRY_OVERHEAD_BYTES if own else -size
-        changes.size_bytes -= freed
+        size, _, family = heappop(families[source])
+        freed = _drop_oldest(changes, oldest[family])
         heapreplace(sources, (source_size + freed, source))
-        if own:
-            heappush(clients[source], (size + freed, own[0], client))
-        else:
-            del changes.by_client[client]
+        if oldest[family]:
+            heappush(families[source], (size + freed, oldest[family][0][0], family))
+
+
+def _drop_oldest(changes: ChangeList, oldest: list[tuple[bytes, Client]]) -> int:
+    """Drop the first entry in a family's heap, and return the number of bytes that this frees."""
+    data, client = heappop(oldest)
+    own = changes.by_client[client]
+    _note_drop(changes, own.pop(0))
+    if own:
+        heappush(oldest, (own[0], client))
+    else:
+        del changes.by_client[client]
+    freed = _size_of_entries([data]) if own else _size_of(client, [data])
+    changes.size_bytes -= freed
+    return freed

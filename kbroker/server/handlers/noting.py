@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from kbroker.cluster.changes.entries import Entry, Value
 from kbroker.config.topic_state import is_mirror_group, state_of
 from kbroker.cooperative import Work, slices
@@ -20,6 +22,8 @@ def note(services: Services, call: Call, entry: Entry) -> None:
     """Record a change that the request has made."""
     call.keep_for_audit([entry])
     if services.cluster.state.parts.changes.is_recording:
+        if entry.action == Action.RESET_OFFSETS:
+            entry = replace(entry, connection=call.connection_number(services.notes.new_connection_number))
         services.notes.add(client_of(call), entry)
 
 
