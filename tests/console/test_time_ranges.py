@@ -97,12 +97,15 @@ def test_every_result_says_that_reading_stopped_early(broker, visitor, pair):
     write_windows(broker, pair, 5, LATER, partition=1)
     write(broker, pair, [1], partition=1)
 
-    pages = [visitor.get(f"/topics/{pair}{path}", **RANGE) for path in ("", "/send", "/download")]
+    pages = [visitor.get(f"/topics/{pair}{path}", **RANGE) for path in ("", "/send")]
+    download = visitor.get(f"/topics/{pair}/download", **RANGE)
 
     assert all("the timestamps in partition 1 are out of order" in each.text for each in pages)
-    assert (409, [1]) == (pages[2].status, downloaded(visitor.get(pages[2].link("Download without them"))))
+    assert (200, [1]) == (download.status, downloaded(download))
+    assert "reading stopped early in 1 partition" in download.headers["Kbroker-Warning"]
     advised = {"from": FROM, "by": "jmespath", "q": f"timestamp < `{NOON_MS + HOUR_MS}`"}
-    assert [1, 7] == downloaded(visitor.get(f"/topics/{pair}/download", **advised))
+    complete = visitor.get(f"/topics/{pair}/download", **advised)
+    assert ([1, 7], None) == (downloaded(complete), complete.headers.get("Kbroker-Warning"))
 
 
 def test_a_page_does_not_read_on_indefinitely_through_records_outside_the_range(broker, impatient, topic):

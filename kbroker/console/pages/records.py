@@ -39,6 +39,7 @@ from kbroker.console.pages.selection import (
 from kbroker.console.record_display import beginnings
 from kbroker.errors import KafkaError
 from kbroker.observe.logs import get_logger
+from kbroker.text.sizes import counted
 
 logger = get_logger("console")
 
@@ -248,8 +249,9 @@ async def download(page: Page) -> Response:
     """Send the selected records as `kbroker consume --output json` prints them.
 
     A file cannot say which records it omits. A page therefore explains that first if a transaction holds records
-    back, if the end of a range of times is uncertain, or if the filter cannot be evaluated on some of the first
-    records. Checking all records would read the selection twice, so a later record of that kind aborts the download.
+    back, or if the filter cannot be evaluated on some of the first records. Checking all records would read the
+    selection twice, so a later record of that kind aborts the download. An uncertain end of a range of times is only
+    reported in a header, because ordinary jitter of timestamps causes it too.
     """
     selection = await selection_of(page, await page.cluster.topic(page.name), is_whole=True)
     is_partial = bool(page.text("partial"))
@@ -264,12 +266,18 @@ async def download(page: Page) -> Response:
         found = await browser.page(start, CHECKED_MATCHES_MAX, CHECK_SECONDS)
         unjudged, unchecked = found.unjudged, browser.offsets_left(found.cursor)
     omissions = selection.omissions(unjudged)
-    if not is_partial and (omissions.held or omissions.unjudged or omissions.uncertain):
+    if not is_partial and (omissions.held or omissions.unjudged):
         return page.render(
             "download_held.html", status=409, omissions=omissions, unchecked=unchecked, chosen=chosen_in(page)
         )
     lines = _json_lines(page, selection, start, is_partial=is_partial)
-    return _Download(lines, headers=_attachment(f"{page.name}.jsonl"), media_type="application/x-ndjson")
+    headers = _attachment(f"{page.name}.jsonl")
+    if omissions.uncertain:
+        headers["Kbroker-Warning"] = (
+            "Records of this time range may be missing, because timestamps are out of order and reading stopped "
+            f"early in {counted(len(omissions.uncertain), 'partition')}"
+        )
+    return _Download(lines, headers=headers, media_type="application/x-ndjson")
 
 
 class _Download(StreamingResponse):
