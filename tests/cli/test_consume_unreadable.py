@@ -119,8 +119,56 @@ def test_the_advice_for_an_ambiguous_integer_finds_it(cli, send, topic):
     send((123_456_789).to_bytes(8))
     search = ("consume", topic, "-e", "--value", "123456789")
 
-    assert "specify it with --value-as" in words(cli(*search, code=1))
+    failed = cli(*search, *OFFSETS, code=1)
+
+    assert ("0\n", True) == (failed.out, "Pass --value-as int for integers" in words(failed))
     assert "123456789\n" == cli(*search, "--value-as", "int").out
+
+
+def test_the_advice_for_avro_that_resembles_an_integer_finds_it(cli, registry, avro, send, topic):
+    send(avro[:5] + b"\xaa\xf1\5")
+    search = ("consume", topic, "-e", "--value", "48213")
+
+    assert "--schema-registry URL for data with a schema" in words(cli(*search, code=1))
+    assert "48213\n" == cli(*search, "--schema-registry", registry.url).out
+
+
+def test_an_integer_needs_no_evidence_if_the_registry_cannot_decode_it(cli, registry, avro, send, topic):
+    send((123_456_789).to_bytes(8), avro[:5] + b"\1\1\1")
+    search = ("consume", topic, "-e", *OFFSETS, "--filter", "value > `1000`")
+
+    assert ["0", "1"] == cli(*search, "--schema-registry", registry.url).out.split()
+
+
+def test_searches_of_long_keys_succeed(cli, broker, topic):
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    for key in (42, 1003, 20000, 123_456_789):
+        producer.produce(topic, "text", key.to_bytes(8), partition=0)
+        assert 0 == producer.flush(LIMIT_S)
+    expected = {
+        ("-k", "42"): ["0"],
+        ("-k", "20000"): ["2"],
+        ("-k", "ann"): [],
+        ("--search", "1003"): ["1"],
+        ("--search", "123456789"): ["3"],
+        ("--filter", "key > `2000`"): ["2", "3"],
+    }
+
+    for search, offsets in expected.items():
+        done = cli("consume", topic, "-e", *OFFSETS, *search)
+        assert (offsets, "") == (done.out.split(), done.err)
+
+
+def test_a_doubt_about_integers_is_reported_with_other_failures(cli, avro, send, topic):
+    search = ("consume", topic, "-e", "--value", "48213")
+    send((123_456_789).to_bytes(8), b"\x1f\x8b\x08")
+
+    failed = words(cli(*search, code=1))
+    cli(*search, "--value-as", "hex")
+    send(avro)
+
+    assert ("--value-as int" in failed, "for example with --value-as hex" in failed) == (True, True)
+    assert "--value-as int" in words(cli(*search, code=1))
 
 
 def test_skipped_records_are_counted_when_the_search_stops(cli, avro, send, topic):

@@ -68,14 +68,30 @@ def searching(
         yield search
     except BaseException:
         _report(skipped.total())
+        for doubt in _doubts(search):
+            click.echo(doubt, err=True)
         raise
     _report(skipped[Obstacle.OTHER_FORMAT])
+    problems = _doubts(search)
     if count := skipped[Obstacle.UNDECODABLE]:
-        options = " and ".join(f"--{part}-as" for part in ("key", "value") if part in undecodable_parts)
-        advice = f". If the format was detected wrongly, specify it with {options}" if options else ""
-        raise Failure(
+        options = " ".join(f"--{part}-as hex" for part in ("key", "value") if part in undecodable_parts)
+        advice = options and f". If the format was detected wrongly, specify it, for example with {options}"
+        problems.append(
             f"the search may be incomplete, because {counted(count, 'record')} could not be decoded{advice}"
         )
+    if problems:
+        for problem in problems[:-1]:
+            click.echo(problem, err=True)
+        raise Failure(problems[-1])
+
+
+def _doubts(search: Search) -> list[str]:
+    return [
+        f"the search may be incomplete, because it assumed the 64-bit integer format for {counted(count, part)} of "
+        f"{printable(topic)}, but the same bytes could be data with a schema id. Pass --{part}-as int for integers, "
+        "or --schema-registry URL for data with a schema"
+        for (topic, part), count in search.guesses.unconfirmed().items()
+    ]
 
 
 def _report(skipped: int) -> None:
