@@ -59,7 +59,7 @@ class SimulatedRelease:
         self.attempts: list[dict[str, dict]] = []  # the installs and upgrades, including the refused ones
         # A broker's admin port on this machine, at which the jobs find the pod's metrics.
         self.admin_port: int | None = None
-        # Called with the pod's template, after the preflight job and before the later jobs.
+        # Called with the pod's template, between the preflight job and the later jobs. If it raises, the pod is not ready.
         self.roll_out: Callable[[dict], object] = lambda template: None
 
     def deploy(self, *values: str, looks_up: bool = False, chart: Path = CHART, **more) -> None:
@@ -103,8 +103,22 @@ class SimulatedRelease:
                 self.objects[f"Pod/{pod}"] = merged(
                     spec["template"], {"metadata": {"name": pod}, "status": READY}
                 )
-        self.roll_out(ordinary["StatefulSet/kbroker"]["spec"]["template"])
+        brokers = self.objects["StatefulSet/kbroker"]
+        for id in range(brokers["spec"]["replicas"]):
+            claim = {"kind": "PersistentVolumeClaim", "metadata": {"name": f"data-kbroker-{id}"}}
+            self.objects[f"PersistentVolumeClaim/data-kbroker-{id}"] = claim
+        try:
+            self.roll_out(brokers["spec"]["template"])
+        except Exception:
+            self.objects["Pod/kbroker-0"]["status"] = {}
+            raise
+        brokers["status"] = {"readyReplicas": brokers["spec"]["replicas"]}
         self._run_hooks(objects, f"post-{event}")
+
+    def uninstall(self) -> None:
+        kept = ("PersistentVolumeClaim/", "Secret/")
+        self.objects = {name: each for name, each in self.objects.items() if name.startswith(kept)}
+        self.revisions = []
 
     def _run_hooks(self, objects: dict[str, dict], event: str) -> None:
         hooks = {name: each for name, each in objects.items() if event in events_of(each)}
@@ -176,10 +190,16 @@ class SimulatedRelease:
     def _chart_with_lookups(self) -> Path:
         """Return a copy of the chart in which `lookup` finds this namespace's objects."""
         found: dict[str, dict] = {}
-        for key in ("ConfigMap/kbroker", "NetworkPolicy/kbroker", "Deployment/kbroker-console"):
+        keys = [
+            "ConfigMap/kbroker",
+            "NetworkPolicy/kbroker",
+            "Deployment/kbroker-console",
+            "StatefulSet/kbroker",
+        ]
+        for key in keys + [key for key in self.objects if key.startswith("PersistentVolumeClaim/")]:
             if each := deepcopy(self.objects.get(key)):
                 each["data"] = {"cluster.json": each.get("data", {}).get("cluster.json")}
-                found[each["kind"]] = {each["metadata"]["name"]: each}
+                found.setdefault(each["kind"], {})[each["metadata"]["name"]] = each
         objects = json.dumps(json.dumps(found))
         copy = shutil.copytree(CHART, Path(tempfile.mkdtemp(dir=self.folder), "kbroker"))
         for file in (copy / "templates").iterdir():

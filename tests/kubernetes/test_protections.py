@@ -13,6 +13,7 @@ import kbroker
 from kbroker import cli
 from kbroker.config import Settings
 from kbroker.config.properties import parse_properties
+from kbroker.errors import StartError
 from tests.kubernetes.chart import CHART, SASL, mounted_options, render
 from tests.kubernetes.simulated import Refused, SimulatedRelease
 from tests.support import inside
@@ -196,7 +197,7 @@ def test_a_broker_starts_after_the_rollback_or_the_confirmed_removal_of_a_longer
     retentions = []
 
     def restart(template):
-        options = parse_properties(template["metadata"]["annotations"]["kbroker/options"].encode(), "options")
+        options = options_of(template)
         with inside.Broker(options, data_dir=tmp_path / "data") as broker:
             if not retentions:
                 broker.create_topic("ledger", 1)
@@ -213,6 +214,60 @@ def test_a_broker_starts_after_the_rollback_or_the_confirmed_removal_of_a_longer
 
     short = first.get(HOURS, 168) * 3_600_000
     assert [short, -1, short, -1, short] == retentions
+
+
+def options_of(template):
+    return parse_properties(template["metadata"]["annotations"]["kbroker/options"].encode(), "options")
+
+
+def test_a_reinstall_without_the_retention_starts_no_broker_until_every_option_is_back(simulated, tmp_path):
+    started = []
+
+    def restart(template):
+        with inside.Broker(options_of(template), data_dir=tmp_path / "data") as broker:
+            if not started:
+                broker.create_topic("ledger", 1)
+        started.append(options_of(template))
+
+    def deploy(options):
+        simulated.deploy(looks_up=True, overrideConfiguration=options)
+
+    simulated.roll_out, defaults, kept = (
+        restart,
+        {HOURS: "168", POLICY: "delete"},
+        {MS: "-1", POLICY: "compact"},
+    )
+    deploy({})
+    simulated.uninstall()
+    deploy({})
+    deploy(kept)
+    simulated.uninstall()
+
+    for options, advice in (({}, f"{MS}=-1"), ({}, f"{MS}=-1"), ({MS: 1000}, f"{POLICY}=compact")):
+        with pytest.raises(StartError, match=f"Set {advice} again"):
+            deploy(options)
+    deploy(kept)
+    simulated.deploy_confirmed(looks_up=True)
+
+    assert [defaults, {}, kept, kept, defaults] == started
+
+
+def test_the_defaults_return_only_after_all_brokers_have_checked_the_kept_volumes(simulated):
+    def states_defaults(*values):
+        simulated.deploy("replicaCount=3", *values, looks_up=True)
+        return HOURS in options_of(simulated.objects["StatefulSet/kbroker"]["spec"]["template"])
+
+    assert states_defaults()
+    simulated.uninstall()
+    del simulated.objects["PersistentVolumeClaim/data-kbroker-0"]
+
+    assert not states_defaults(r"overrideConfiguration.kbroker\.retention\.suspended=true")
+    assert not states_defaults()
+    simulated.objects["StatefulSet/kbroker"]["status"]["readyReplicas"] = 2
+    assert not states_defaults()
+    assert states_defaults()
+    del simulated.objects["StatefulSet/kbroker"]["status"]
+    assert states_defaults()
 
 
 def test_a_rollback_that_no_default_lets_start_is_refused_with_the_option_to_set(simulated):

@@ -127,15 +127,38 @@ super.users: {{ uniq $users | join ";" | quote }}
 {{- end }}
 
 {{/*
+Takes (list ROOT INSTALLED BROKERS). Not empty if the preflight job cannot compare the retention with that of the volumes' last start.
+
+That is so without the job, and after an install on existing claims until every broker has accepted the values. A ready broker
+has accepted them, unless its retention is suspended.
+*/}}
+{{- define "kbroker.omitsDefaults" -}}
+{{- $root := first . }}
+{{- $installed := index . 1 }}
+{{- $name := include "kbroker.fullname" $root }}
+{{- if not $root.Values.rbac.create }}true
+{{- else if not $installed }}
+  {{- range until (last .) }}
+    {{- if lookup "v1" "PersistentVolumeClaim" $root.Release.Namespace (printf "data-%s-%d" $name .) }}true{{ end }}
+  {{- end }}
+{{- else if $installed.omitsDefaults }}
+  {{- $set := lookup "apps/v1" "StatefulSet" $root.Release.Namespace $name }}
+  {{- $isSuspended := dig "spec" "template" dict $set | toJson | regexMatch "(?i)retention[._]suspended" }}
+  {{- if or $isSuspended (lt (dig "status" "readyReplicas" 0 $set | int) (int $installed.brokers)) }}true{{ end }}
+{{- end }}
+{{- end }}
+
+{{/*
 The brokers' server.properties. It is in a ConfigMap that is named by its hash, so a pod keeps the one of its template.
 
 A broker refuses to start without a retention option of its last start, unless another option has a new value. So that a rollback
 or a confirmed upgrade starts, the file states the defaults, and leaves out a retention that another one overrides.
-Without the preflight job, the broker's refusal is the only check, so it stays in effect. scripts/options.py reads the comments.
+With omitsDefaults, the broker's refusal is the only check, so it stays in effect. scripts/options.py reads the comments.
 */}}
 {{- define "kbroker.properties" -}}
 {{- $options := .Values.overrideConfiguration | default dict }}
 {{- $variables := toJson (list .Values.extraEnvVars (.Values.podPatches).broker) }}
+{{- $omits := (include "kbroker.plan" . | fromYaml).omitsDefaults }}
 {{- $ages := list }}
 {{- range list "log.retention.ms" "log.retention.minutes" "log.retention.hours" }}
   {{- if hasKey $options . }}{{ $ages = append $ages . }}{{ end }}
@@ -146,10 +169,10 @@ Without the preflight job, the broker's refusal is the only check, so it stays i
 {{- end }}
 {{- if .Values.rbac.create }}
 # The chart's defaults
-{{- if not (or $ages (regexMatch "LOG_RETENTION_(MS|MINUTES|HOURS)" $variables)) }}
+{{- if not (or $omits $ages (regexMatch "LOG_RETENTION_(MS|MINUTES|HOURS)" $variables)) }}
 log.retention.hours=168
 {{- end }}
-{{- if not (or (hasKey $options "log.cleanup.policy") (contains "LOG_CLEANUP_POLICY" $variables)) }}
+{{- if not (or $omits (hasKey $options "log.cleanup.policy") (contains "LOG_CLEANUP_POLICY" $variables)) }}
 log.cleanup.policy=delete
 {{- end }}
 {{- end }}
