@@ -174,6 +174,20 @@ def test_unlisted_allow_entries_are_removed_and_return_with_a_rollback_that_chan
     assert before == kbroker("acl", "list")
 
 
+@pytest.mark.parametrize("staying", [[WRITER], []], ids=["provisioning job", "ACL job"])
+def test_the_log_does_not_report_a_removed_acl_as_kept(simulated, kbroker, capsys, staying):
+    simulated.deploy(AUTHORIZATION, provisioning={"acls": [*staying, READER, READER | {"topic": "audit"}]})
+    assert "changes made" in capsys.readouterr().out
+    kbroker("acl", "remove", "billing", "read", "--topic=audit", "--yes")
+
+    simulated.deploy(AUTHORIZATION, provisioning={"acls": staying})
+
+    log = capsys.readouterr().out
+    assert ["removed the ACL User:billing read --topic=orders --host=*"] == [
+        line for line in log.splitlines() if "billing" in line or "made" in line
+    ]
+
+
 def test_an_acl_that_existed_before_it_was_listed_stays_and_none_goes_because_provisioning_is_off(
     simulated, kbroker, acls
 ):

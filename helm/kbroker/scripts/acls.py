@@ -46,7 +46,7 @@ def main() -> None:
     if _granted() != _allowed_by(wanted()["acls"]):
         wait_for_brokers(joining=False)
         note_new()
-        apply(file_of([], wanted()["acls"], []))
+        apply(file_of([], wanted()["acls"], []), leaving=leaving())
         revoke_unlisted()
 
 
@@ -61,6 +61,17 @@ def note_new() -> None:
     """Note the listed entries that are about to be created."""
     listed, granted = _allowed_by(wanted()["acls"]), _granted()
     _note(wanted(), listed if granted is None else granted | (listed - _present()))
+
+
+def leaving() -> list[dict[str, Any]]:
+    """Return the cluster's entries that `revoke_unlisted` is about to handle, as in a file of `kbroker apply`."""
+    unlisted = (_granted() or set()) - _allowed_by(wanted()["acls"])
+    return [
+        {"principal": each.principal, "operations": [each.operation], "host": each.host}
+        | {each.kind.lower(): each.name or True}
+        | ({"prefixed": True} if each.is_prefixed else {})
+        for each in sorted(unlisted and unlisted & _present())
+    ]
 
 
 def revoke_unlisted() -> None:

@@ -1,7 +1,9 @@
 """Runs `kbroker apply` with the values of provisioning, and finds the topic configs among them that delete records."""
 
 import json
+import re
 import tempfile
+from collections.abc import Sequence
 from typing import Any
 
 from commands import Outcome, attempt
@@ -54,13 +56,19 @@ class WouldDelete(Failure):
     """Nothing was applied, because the plan deletes records."""
 
 
-def apply(content: dict[str, Any], *flags: str) -> None:
-    """Apply a file, and print the changes. Nothing is pruned."""
+def apply(content: dict[str, Any], *flags: str, leaving: Sequence[Any] = ()) -> None:
+    """Apply a file, and print the changes. Nothing is pruned.
+
+    `leaving` has the ACLs that the job removes next. They are not reported as kept, and the count of changes, which
+    would omit them, is not printed.
+    """
+    content = content | {"acls": [*content["acls"], *leaving]}
     outcome = _attempt(content, "--yes", *flags)
     if outcome.failed:
         kind = WouldDelete if ALLOW_DELETE in outcome.problem else Failure
         raise kind(f"{outcome.stdout}{outcome.stderr}".strip())
-    print(outcome.stdout, outcome.stderr, sep="", end="", flush=True)
+    report = outcome.stdout + outcome.stderr
+    print(re.sub(r"(?m)^[\d,]+ changes? made.*\n", "", report) if leaving else report, end="", flush=True)
 
 
 def deletions(topics: list[Any]) -> Deletions:
