@@ -80,7 +80,11 @@ class LinkTls:
         """Return a refusal if the current revocation lists name a peer's certificate, or a CA above it."""
         for lists in filter(None, (watched.revocation_lists for watched in self._all())):
             if chain is not None and (subject := lists.revoked_subject(chain)) is not None:
-                cure = "install a new certificate in ssl.keystore.location of the revoked broker"
+                # An open connection keeps the certificate of its handshake, which the peer may have replaced since.
+                cure = (
+                    "if the broker already has a new certificate, it reconnects automatically. Otherwise, "
+                    "install a new certificate in ssl.keystore.location of the revoked broker"
+                )
                 return Refusal(Kind.CERTIFICATE, f"certificate revoked: {subject:.200}", cure)
         return None
 

@@ -85,7 +85,7 @@ def test_a_revoked_broker_also_loses_a_replication_connection_without_a_link(sta
     assert [] == members[revoked_id].events
 
 
-def test_a_broker_whose_former_certificate_is_revoked_reconnects_with_its_new_one(stage, start):
+def test_a_broker_whose_former_certificate_is_revoked_reconnects_with_its_new_one(stage, start, caplog):
     first, renewed = stage.linked(start(0), start(1))
     renewed.files.show(issue("broker", ROOT))
 
@@ -93,6 +93,7 @@ def test_a_broker_whose_former_certificate_is_revoked_reconnects_with_its_new_on
 
     stage.until(lambda: first.events.count(("connected", 1)) == 2)
     assert ("gone", 1) not in first.events
+    assert "if the broker already has a new certificate, it reconnects automatically" in caplog.text
 
 
 @pytest.mark.parametrize(
