@@ -1,6 +1,8 @@
 """`produce --key-schema SUBJECT` after the subject has gained a version that the topic's keys do not have."""
 
+import json
 import re
+import shlex
 
 import pytest
 
@@ -54,6 +56,25 @@ def test_the_latest_version_is_refused_and_the_proposed_id_deletes_the_key(produ
 
     value, tombstone = broker.records(topic)
     assert (value.key, value.partition, None) == (tombstone.key, tombstone.partition, tombstone.value)
+
+
+@pytest.mark.parametrize("is_flag", [True, False])
+def test_the_advice_finds_the_partition_of_an_avro_key(cli, topic, registry, monkeypatch, is_flag):
+    monkeypatch.setattr(newest_keys, "SECONDS_MAX", LIMIT_S)
+    fields = [{"name": "id", "type": "long"}, {"name": "shop", "type": "string"}]
+    Api(registry.url).register("pair", json.dumps({"type": "record", "name": "Pair", "fields": fields}))
+    options = ["produce", topic, "-K", "|", "-Z", "--key-schema", "pair"]
+    if is_flag:
+        options += ["--schema-registry", registry.url]
+    else:
+        monkeypatch.setenv("KBROKER_SCHEMA_REGISTRY", registry.url)
+    keys = [json.dumps({"shop": "Ann's café", "id": number}).encode() for number in range(16)]
+    cli(*options, "-p", 2, stdin=b"".join(key + b"|v\n" for key in keys))
+
+    refused = " ".join(cli(*options, stdin=keys[7] + b"|", code=1).err.split())
+
+    assert is_flag == ("--schema-registry" in refused)
+    assert "2\n" == cli(*shlex.split(refused.split("`")[1])[1:]).out
 
 
 def test_one_older_key_with_the_latest_version_suffices(produce):

@@ -2,11 +2,12 @@
 
 import json
 import shlex
+from unittest.mock import AsyncMock
 
 import pytest
 from confluent_kafka import Producer
 
-from kbroker.client.producing import newest_keys
+from kbroker.client.producing import newest_keys, oldest_keys
 from kbroker.client.producing.partitioners import partition_of
 from kbroker.testing import Broker
 from tests.cli.conftest import LIMIT_S
@@ -148,6 +149,114 @@ def test_a_tombstone_for_another_hash_is_refused_and_the_advice_finds_its_key(
     found = cli(*shlex.split(refused.split("`")[1])[1:]).out
     cli("produce", topic, "-K", ":", "-Z", "--partition", found.strip(), stdin=b"customer-7:")
     assert {b"customer-7": places(broker, topic, b"theirs")[b"customer-7"]} == places(broker, topic, None)
+
+
+def grow(cli, broker, topic, theirs, before, after):
+    """Create a topic that got KEYS with `before` partitions, and many other keys with `after` partitions."""
+    grown = broker.create_topic(f"{topic}-grown", before)
+    write(broker, grown, theirs)
+    if after > before:
+        cli("topic", "alter", grown, "--partitions", after, "--yes")
+    for batch in range(2):
+        write(broker, grown, theirs, [f"new-{batch}-{number}" for number in range(40 * after)], "new")
+    return grown
+
+
+@pytest.mark.parametrize(
+    "theirs, before, after",
+    [
+        ("murmur2_random", 4, 6),
+        ("consistent_random", 4, 6),
+        ("murmur2_random", 1, 2),
+        ("murmur2_random", 1, 30),
+    ],
+)
+def test_tombstones_are_refused_after_partitions_were_added(cli, broker, topic, theirs, before, after):
+    grown = grow(cli, broker, topic, theirs, before, after)
+
+    refused = said(cli("produce", grown, "-K", ":", "-Z", stdin=TOMBSTONES, code=1))
+
+    assert f"line 1 {REFUSED} partitions were probably added" in refused
+    assert ({}, False) == (places(broker, grown, None), "--partitioner" in refused)
+    found = cli(*shlex.split(refused.split("`")[1])[1:]).out
+    assert places(broker, grown, b"theirs")[b"customer-0"] == int(found)
+
+
+@HASHES
+def test_a_topic_that_has_not_grown_gets_its_tombstones(cli, broker, topic, ours, theirs):
+    same = grow(cli, broker, topic, theirs, 6, 6)
+
+    cli("produce", same, "-K", ":", "-Z", stdin=TOMBSTONES)
+
+    assert places(broker, same, b"theirs") == places(broker, same, None)
+
+
+def test_oldest_keys_of_the_other_hash_are_no_sign_of_growth(cli, broker, topic):
+    write(broker, topic, "consistent_random")
+    write(broker, topic, "murmur2_random", [f"new-{number}" for number in range(100)])
+
+    cli("produce", topic, "-K", ":", "-Z", stdin=b"new-1:")
+
+
+def test_deleted_records_and_tombstones_are_no_sign_of_growth(cli, broker, topic):
+    cli("produce", topic, "-K", ":", "-p", 0, stdin=TOMBSTONES + b":v")
+    cli("topic", "delete-records", topic, "-p", 0, "--before", len(KEYS), "--yes")
+    cli("produce", topic, "-K", ":", "-Z", "-p", 1, stdin=TOMBSTONES)
+    write(broker, topic, "murmur2_random", [f"new-{number}" for number in range(100)])
+
+    cli("produce", topic, "-K", ":", "-Z", stdin=b"new-1:")
+
+
+@pytest.mark.parametrize(
+    "options, lines, fetches",
+    [
+        (("-K", ":", "-Z"), b"k:v", 0),
+        (("-i", "json"), b'{"key": "k", "value": "v"}\n{"key": "k", "partition": 1}', 0),
+        (("-K", ":", "-Z"), TOMBSTONES, 1),
+    ],
+    ids=["value", "own partition", "tombstones"],
+)
+def test_only_the_first_hashed_tombstone_fetches_the_oldest_keys(
+    cli, broker, topic, monkeypatch, options, lines, fetches
+):
+    write(broker, topic, "murmur2_random")
+    monkeypatch.setattr(oldest_keys, "fetch", fetch := AsyncMock(wraps=oldest_keys.fetch))
+
+    cli("produce", topic, *options, stdin=lines)
+
+    assert fetches == fetch.call_count
+
+
+def test_a_tombstone_is_refused_if_the_oldest_keys_do_not_arrive(cli, broker, topic, monkeypatch):
+    write(broker, topic, "murmur2_random")
+    monkeypatch.setattr(oldest_keys, "fetch", AsyncMock(side_effect=TimeoutError))
+
+    refused = said(cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES, code=1))
+
+    assert f"{REFUSED} the oldest records of" in refused
+
+
+@pytest.mark.parametrize(
+    "format, key",
+    [
+        ("int64", "2"),
+        ("int64", "20000006"),
+        ("int8", "-05"),
+        ("float32", "1.50"),
+        ("hex", "00FF" * 20),
+        ("uuid", "0123456789ABCDEF" * 2),
+    ],
+)
+def test_the_advice_finds_a_key_in_another_format(cli, broker, topic, format, key):
+    write(broker, topic, "fnv1a")
+    options = "produce", topic, "-K", ":", "-Z", "--key-as", format
+    cli(*options, "-p", 2, stdin=f"{key}:v".encode())
+    broker.produce(topic, b"v", key=(20_000_000).to_bytes(8), partition=1)  # resembles a key with a schema id
+
+    refused = said(cli(*options, stdin=f"{key}:".encode(), code=1))
+
+    assert "or partitions were added" in refused
+    assert "2\n" == cli(*shlex.split(refused.split("`")[1])[1:]).out
 
 
 def test_a_tombstone_is_still_refused_after_many_values_of_the_same_command(cli, broker, topic):

@@ -301,6 +301,20 @@ def partitions_of_keys(broker, topic):
     return {(each.key, each.partition) for each in broker.records(topic)}
 
 
+def test_only_a_tombstone_is_questioned_if_the_oldest_keys_fit_fewer_partitions(broker, visitor, topic):
+    grown = broker.create_topic(f"{topic}-grown", 3)
+    for number in range(100):
+        key = b"k%d" % number
+        broker.produce(grown, b"v", key=key, partition=partition_of(key, 2 if number < 20 else 3, "murmur2"))
+    path = f"/topics/{grown}/produce"
+
+    asked = visitor.submit(path, key="k1", value_as="null").text
+    visitor.submit(path, key="k1", value="new")
+
+    assert (True, True) == ("partitions were probably added" in asked, "search the topic" in asked)
+    assert [b"new"] == [each.value for each in broker.records(grown) if each.value != b"v"]
+
+
 def test_a_tombstone_follows_the_partitioner_of_its_topic(broker, visitor, topic):
     name = f"{topic}-crc32"
     placed, path = hashed_by_crc32(broker, name), f"/topics/{name}/produce"

@@ -114,9 +114,15 @@ def fix_of(error: BaseException, invocation: Invocation | None = None) -> str:
                     f"to partition the records by key, pass --repartition. To add partitions, run `{detail}`"
                 )
         elif error.cause is Cause.SUBJECT_MISSING:
-            detail = line("schema list", options=_registry_options(invocation))
+            detail = line(
+                "schema list", options=registry_options(invocation.arguments.get("schema_registry"))
+            )
         elif error.cause is Cause.SUBJECT_VERSION_MISSING:
-            detail = line("schema versions", detail, options=_registry_options(invocation))
+            detail = line(
+                "schema versions",
+                detail,
+                options=registry_options(invocation.arguments.get("schema_registry")),
+            )
         return FIXES[error.cause].format(detail)
     if not isinstance(error, KafkaError):
         return ""
@@ -140,7 +146,6 @@ def fix_of(error: BaseException, invocation: Invocation | None = None) -> str:
     return ""
 
 
-def _registry_options(invocation: Invocation) -> list[str]:
-    """Return the invocation's --schema-registry option. A URL that contains a password becomes a placeholder."""
-    url = invocation.arguments.get("schema_registry")
+def registry_options(url: str | None) -> list[str]:
+    """Repeat --schema-registry for a proposed command. A URL that contains a password becomes a placeholder."""
     return ["--schema-registry", "URL" if "@" in url else url] if url else []

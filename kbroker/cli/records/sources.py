@@ -205,7 +205,7 @@ async def send_records(
             and checks is not None
             and checks.doubts_tombstones
         ):
-            checks.check_tombstone(number, record.key, is_hashed=named is None)
+            await checks.check_tombstone(number, record.key, is_hashed=named is None)
         records, numbers = by_partition[partition]
         records.append(record)
         numbers.append(number)

@@ -73,7 +73,7 @@ class Sample:
 
     def __init__(self, cluster: Cluster, topic: str) -> None:
         self._cluster, self.topic = cluster, topic
-        self._partitions = 0
+        self.partitions = 0
         self._offsets: dict[int, dict[PartitionKey, range]] = {}  # of the partitions to read, by leader
         self.values: set[tuple[bytes | None, int]] = set()
         self._tombstones: set[tuple[bytes | None, int]] = set()
@@ -82,10 +82,14 @@ class Sample:
 
     def evidence(self) -> Evidence:
         """Return the hashes that the keys fit."""
-        found = evidence_in(self.values, self._partitions)
+        found = evidence_in(self.values, self.partitions)
         if not found.keys:
-            found = evidence_in(self._tombstones, self._partitions)
+            found = evidence_in(self._tombstones, self.partitions)
         return found._replace(is_late=self.is_late, is_denied=bool(self._offsets) and not self._may_read)
+
+    def ends(self) -> dict[PartitionKey, int]:
+        """Return the end offsets that the sampled partitions had when they were chosen."""
+        return {tp: each.stop for offsets in self._offsets.values() for tp, each in offsets.items()}
 
     def keys(self) -> list[bytes]:
         """Return the keys that are not empty."""
@@ -98,7 +102,7 @@ class Sample:
     async def take(self, key_prefix: bytes, *, is_thorough: bool) -> None:
         """Read the small sample, and then the large one if necessary."""
         [found] = (await self._cluster.metadata([self.topic], operations=True)).topics
-        self._partitions, self._may_read = len(found.partitions), not is_denied(found, Operation.READ)
+        self.partitions, self._may_read = len(found.partitions), not is_denied(found, Operation.READ)
         if not (self._may_read or is_thorough):
             return
         led: dict[int, list[int]] = defaultdict(list)
@@ -121,9 +125,9 @@ class Sample:
 
     def _is_undecided(self) -> bool:
         """Return whether there are keys, and more of them could settle the topic's partitioner."""
-        found = evidence_in(self.values, self._partitions)
+        found = evidence_in(self.values, self.partitions)
         is_open = found.partitioner == MURMUR2 and found.only_murmur2 <= found.only_crc32
-        return is_open and self._partitions > 1 and bool(found.keys or self._tombstones)
+        return is_open and self.partitions > 1 and bool(found.keys or self._tombstones)
 
     async def begin(self, leader: int, indexes: list[int]) -> None:
         """Choose some of a leader's partitions, and read the small sample from them."""

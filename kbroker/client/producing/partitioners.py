@@ -39,6 +39,19 @@ class Evidence(NamedTuple):
     unfit: int = 0  # the keys that fit neither hash
     is_late: bool = False  # a part of the sample did not arrive
     is_denied: bool = False  # the topic has records, but the user may not read them
+    oldest_keys: int = 0  # the size of a separate sample, which only tombstones need
+    oldest_missed: int = 0  # the oldest keys that `partitioner` would miss, if partitions may have been added
+    is_oldest_late: bool = False
+
+    def with_oldest(self, oldest: Evidence, *, is_late: bool) -> Evidence:
+        """Add the evidence of the topic's oldest keys. `is_late` says that some of them did not arrive."""
+        only_other = oldest.only_murmur2 if self.partitioner == CRC32 else oldest.only_crc32
+        # If every key fits one of the hashes, the partition count has not changed. Otherwise the keys that fit only the
+        # other hash count too, because many do so by chance in a topic with few partitions.
+        missed = oldest.unfit + only_other if oldest.unfit else 0
+        return self._replace(
+            oldest_keys=oldest.keys, oldest_missed=missed, is_oldest_late=is_late and not oldest.keys
+        )
 
     @property
     def partitioner(self) -> str:
@@ -59,9 +72,19 @@ class Evidence(NamedTuple):
         return self.unfit > UNFIT_SHARE_MAX * self.keys
 
     @property
+    def has_grown(self) -> bool:
+        """Whether many of the oldest keys do not fit today's partition count."""
+        return self.oldest_missed > UNFIT_SHARE_MAX * self.oldest_keys
+
+    @property
+    def needs_partition(self) -> bool:
+        """Whether both partitioners can miss a key, so that only its partition is a safe choice."""
+        return self.fits_no_hash or self.has_grown
+
+    @property
     def may_miss_keys(self) -> bool:
         """Whether `partitioner` is too uncertain for a tombstone, which has no effect in the wrong partition."""
-        return self.is_denied or self.is_doubtful or self.fits_no_hash
+        return self.is_denied or self.is_doubtful or self.needs_partition or self.is_oldest_late
 
     def in_words(self, topic: str) -> str:
         """Return the reason for the choice or for the doubt, as a clause."""
@@ -72,6 +95,13 @@ class Evidence(NamedTuple):
                 f"{self.unfit} of the {self.keys} newest keys of {topic} are in a partition that neither {MURMUR2} "
                 f"nor {CRC32} chooses"
             )
+        if self.has_grown:
+            return (
+                f"partitions were probably added to {topic}, and {self.oldest_missed} of its {self.oldest_keys} oldest "
+                f"keys are not in the partition that {self.partitioner} chooses now"
+            )
+        if self.is_oldest_late:
+            return f"the oldest records of {topic} could not be read in time"
         if self.is_late and not self.only_crc32:
             return f"the newest records of {topic} could not be read in time"
         return (

@@ -8,6 +8,7 @@ from starlette.responses import Response
 
 from kbroker.client.errors import ClientError
 from kbroker.client.producing.newest_keys import sample_of
+from kbroker.client.producing.oldest_keys import evidence_for_tombstones
 from kbroker.client.producing.partitioners import MURMUR2, PARTITIONERS
 from kbroker.console.page import Page
 
@@ -36,7 +37,8 @@ async def partitioner_for(
     """
     if (selected := selected_partitioner(page)) or partitions == 1:
         return selected or MURMUR2
-    judged, evidence = topic, (await sample_of(page.cluster, topic)).evidence()
+    judged, sample = topic, await sample_of(page.cluster, topic)
+    evidence = await evidence_for_tombstones(page.cluster, sample) if may_delete else sample.evidence()
     is_unclear = evidence.may_miss_keys if may_delete else evidence.is_doubtful or evidence.fits_no_hash
     if not (is_unclear or evidence.keys) and topic != page.name:
         judged, evidence = page.name, (await sample_of(page.cluster, page.name)).evidence()
@@ -47,7 +49,7 @@ async def partitioner_for(
         "partitioner.html",
         topic=topic,
         reason=evidence.in_words(judged),
-        fits_no_hash=evidence.fits_no_hash,
+        needs_partition=evidence.needs_partition,
         partitioners=PARTITIONERS,
         back=back,
     )
