@@ -191,11 +191,14 @@ def test_a_topic_that_has_not_grown_gets_its_tombstones(cli, broker, topic, ours
     assert places(broker, same, b"theirs") == places(broker, same, None)
 
 
-def test_oldest_keys_of_the_other_hash_are_no_sign_of_growth(cli, broker, topic):
+def test_tombstones_are_refused_after_the_producers_have_switched_to_the_other_hash(cli, broker, topic):
     write(broker, topic, "consistent_random")
     write(broker, topic, "murmur2_random", [f"new-{number}" for number in range(100)])
 
-    cli("produce", topic, "-K", ":", "-Z", stdin=b"new-1:")
+    refused = said(cli("produce", topic, "-K", ":", "-Z", stdin=TOMBSTONES, code=1))
+
+    assert "have changed their partitioner" in refused
+    assert {} == places(broker, topic, None)
 
 
 def test_deleted_records_and_tombstones_are_no_sign_of_growth(cli, broker, topic):

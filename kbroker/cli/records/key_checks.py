@@ -120,7 +120,7 @@ class KeyChecks:
         )
         if self._evidence.fits_no_hash:
             return f"The topic's producers may use another hash, or partitions were added. {by_partition}"
-        if self._evidence.has_grown:
+        if self._evidence.misses_oldest:
             return by_partition
         return (
             f"{by_partition}. If you know which client writes to the topic, pass --partitioner {MURMUR2} "

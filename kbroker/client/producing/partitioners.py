@@ -40,15 +40,13 @@ class Evidence(NamedTuple):
     is_late: bool = False  # a part of the sample did not arrive
     is_denied: bool = False  # the topic has records, but the user may not read them
     oldest_keys: int = 0  # the size of a separate sample, which only tombstones need
-    oldest_missed: int = 0  # the oldest keys that `partitioner` would miss, if partitions may have been added
+    oldest_missed: int = 0  # the oldest keys that `partitioner` would miss
     is_oldest_late: bool = False
 
     def with_oldest(self, oldest: Evidence, *, is_late: bool) -> Evidence:
         """Add the evidence of the topic's oldest keys. `is_late` says that some of them did not arrive."""
         only_other = oldest.only_murmur2 if self.partitioner == CRC32 else oldest.only_crc32
-        # If every key fits one of the hashes, the partition count has not changed. Otherwise the keys that fit only the
-        # other hash count too, because many do so by chance in a topic with few partitions.
-        missed = oldest.unfit + only_other if oldest.unfit else 0
+        missed = oldest.unfit + only_other
         return self._replace(
             oldest_keys=oldest.keys, oldest_missed=missed, is_oldest_late=is_late and not oldest.keys
         )
@@ -72,14 +70,14 @@ class Evidence(NamedTuple):
         return self.unfit > UNFIT_SHARE_MAX * self.keys
 
     @property
-    def has_grown(self) -> bool:
-        """Whether many of the oldest keys do not fit today's partition count."""
+    def misses_oldest(self) -> bool:
+        """Whether many of the oldest keys do not fit today's partition count and partitioner."""
         return self.oldest_missed > UNFIT_SHARE_MAX * self.oldest_keys
 
     @property
     def needs_partition(self) -> bool:
         """Whether both partitioners can miss a key, so that only its partition is a safe choice."""
-        return self.fits_no_hash or self.has_grown
+        return self.fits_no_hash or self.misses_oldest
 
     @property
     def may_miss_keys(self) -> bool:
@@ -95,10 +93,11 @@ class Evidence(NamedTuple):
                 f"{self.unfit} of the {self.keys} newest keys of {topic} are in a partition that neither {MURMUR2} "
                 f"nor {CRC32} chooses"
             )
-        if self.has_grown:
+        if self.misses_oldest:
             return (
-                f"partitions were probably added to {topic}, and {self.oldest_missed} of its {self.oldest_keys} oldest "
-                f"keys are not in the partition that {self.partitioner} chooses now"
+                f"partitions were probably added to {topic}, or its producers have changed their partitioner. "
+                f"{self.oldest_missed} of its {self.oldest_keys} oldest keys are not in the partition that "
+                f"{self.partitioner} chooses now"
             )
         if self.is_oldest_late:
             return f"the oldest records of {topic} could not be read in time"
