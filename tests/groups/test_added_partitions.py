@@ -6,6 +6,7 @@ import confluent_kafka
 import pytest
 from confluent_kafka.admin import AdminClient, NewPartitions
 
+from kbroker import is_compiled
 from kbroker.cluster.commands import CreatePartitions, MorePartitions
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.config import groups as group_config
@@ -200,6 +201,7 @@ def test_a_shard_that_is_loaded_much_later_does_not_rewind_a_later_group(house):
     [(3, {OLD: 5, NEW: 0}), (int(ADDITION_SECONDS) + 2, {OLD: 5})],
     ids=["briefly", "for long"],
 )
+@pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
 def test_a_failed_write_is_retried_for_two_minutes(house, monkeypatch, caplog, seconds, expected):
     reader(house, stops=True)
     with monkeypatch.context() as failing:
@@ -224,6 +226,7 @@ def test_a_failed_write_is_retried_for_two_minutes(house, monkeypatch, caplog, s
         ("topic recreated", {OLD: 1}),
     ],
 )
+@pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
 def test_a_retry_fills_the_remaining_gaps_of_a_group_that_still_reads_the_topic(
     house, monkeypatch, meanwhile, expected
 ):

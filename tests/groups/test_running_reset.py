@@ -5,6 +5,7 @@ from uuid import UUID
 
 import pytest
 
+from kbroker import is_compiled
 from kbroker.cluster.names import GROUPS_TOPIC
 from kbroker.cooperative import run_now
 from kbroker.errors import ErrorCode as E
@@ -805,6 +806,7 @@ def test_a_reset_that_is_unwritten_after_two_minutes_is_cancelled(kinds, monkeyp
 
 @each_protocol
 @pytest.mark.parametrize(("committed", "state"), [(ALL, "unconfirmed"), ([0, 1, 2], "cancelled")])
+@pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
 def test_after_a_failed_write_every_partition_is_handed_out(kinds, committed, state, monkeypatch):
     def refuse(*_):
         raise KafkaError(E.NOT_ENOUGH_REPLICAS)

@@ -9,6 +9,7 @@ from itertools import count
 
 import pytest
 
+from kbroker import is_compiled
 from kbroker.cluster import features
 from kbroker.cluster.commands import DeleteTopics, GroupPurge
 from kbroker.cluster.names import GROUPS_TOPIC
@@ -208,6 +209,7 @@ def recreate_and_commit(house):
     return topic_id
 
 
+@pytest.mark.skipif(is_compiled(), reason="patches a compiled class")
 def test_a_commit_to_the_recreated_topic_does_not_overwrite_an_offset_that_is_not_saved_yet(
     read, monkeypatch
 ):
