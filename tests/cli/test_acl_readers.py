@@ -93,7 +93,7 @@ def test_a_terminal_shows_the_readers_after_the_acls(run, monkeypatch):
 def test_a_user_who_may_not_see_the_brokers_options_is_told_what_is_missing(run):
     done = run("acl list --topic shop.pay --topic open --readers", "anne")
 
-    reason = "DENY ALL on shop.pay. This does not apply to a super user"
+    reason = "DENY ALL on shop.pay (this does not apply to a super user)"
     assert ["shop.pay", "User:admin", "*", "no", reason] in done.rows
     assert "super user" not in [row[4] for row in done.rows]
     assert ["open", "User:*", "*", "-"] == done.rows[-1][:4]

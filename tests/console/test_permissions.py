@@ -115,7 +115,7 @@ def test_a_topics_access_tab_says_who_may_read_it_as_far_as_the_user_may_see(sec
 
     assert b'href="/acls?topic=payroll">Access' in anne.get("/topics/payroll/partitions").body
     page = anne.get("/acls", topic="payroll")
-    assert [[*eve[:3], f"{eve[3]}. This does not apply to a super user"], others] == readers_in(page)
+    assert [[*eve[:3], f"{eve[3]} (this does not apply to a super user)"], others] == readers_in(page)
     assert "Super users may read too, and are not listed" in page.text
 
     anne = secured.logged_in("anne", *acls, allow("DESCRIBE_CONFIGS", "CLUSTER"))

@@ -236,7 +236,7 @@ class TopicRules:
         if allows(index, Resource.CLUSTER, Operation.ALTER):
             reason += ", but may change the ACLs, with ALTER on the cluster"
         if policy.super_users is None:
-            reason += ". This does not apply to a super user"
+            reason += " (this does not apply to a super user)"
         return False, reason
 
     def _deciding(self, principal: str, address: str) -> tuple[str, str]:
