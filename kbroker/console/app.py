@@ -21,8 +21,9 @@ from kbroker import __version__
 from kbroker.client.errors import SENTENCES, Cause, ClientError, LoginRefused, RegistryDown
 from kbroker.config.units import amount_text, unit_of
 from kbroker.console import display, record_display
+from kbroker.console.failures import Leaderless, Missing, status_of
 from kbroker.console.once import run_once
-from kbroker.console.page import Console, Leaderless, Missing, Page, Purpose, status_of
+from kbroker.console.page import Console, Page, Purpose
 from kbroker.console.pages import (
     brokers,
     changes,
@@ -233,12 +234,14 @@ async def _guarded(page: Page, step: Callable[[], Awaitable[T]]) -> T | Response
         who = "The brokers or the schema registry" if page.has_registry else "The brokers"
         words = f"{who} did not respond within {PAGE_SECONDS_MAX:g} s."
         return _error(
-            page, 503, page.with_doubt(words, error) if page.may_have_changed else f"{words} Try again."
+            page,
+            503,
+            page.outcome.with_doubt(words, error) if page.outcome.may_have_changed else f"{words} Try again.",
         )
     except ClientDisconnect:
         return Response(status_code=400)
     except (KafkaError, ClientError) as error:
-        page.note_failure(error)
+        page.outcome.note_failure(error)
         return _failure(page, error)
 
 
@@ -256,7 +259,9 @@ def _failure(page: Page, error: KafkaError | ClientError) -> Response:
     ):
         message = error.message or SENTENCES[error.code]
         return page.render("error.html", status=403, title=_TITLES[403], message=message, grant=grant)
-    return _error(page, status_of(error), page.with_doubt(page.explain(error), error), _title_of(error))
+    return _error(
+        page, status_of(error), page.outcome.with_doubt(page.explain(error), error), _title_of(error)
+    )
 
 
 def _title_of(error: KafkaError | ClientError) -> str | None:
@@ -288,7 +293,9 @@ async def _handle(page: Page, row: Row) -> Response:
     if row.use is Use.ENTER:
         return await row.handler(page)
     clusters = page.console.clusters
-    lent = clusters.for_change(page.visitor, page.changes) if page.is_post else clusters.of(page.visitor)
+    lent = (
+        clusters.for_change(page.visitor, page.outcome.changes) if page.is_post else clusters.of(page.visitor)
+    )
     async with lent as page.cluster:
         return await row.handler(page)
 

@@ -34,12 +34,17 @@ async def run_once(
             if is_held:
                 return _hold_back(page, first)
         response = await run()
-        outcome: Done | Failed | None = page.result
-        if outcome is None and response.status_code >= 400 and page.may_have_changed:
+        outcome: Done | Failed | None = page.outcome.result
+        if outcome is None and response.status_code >= 400 and page.outcome.may_have_changed:
             outcome = Failed(response.status_code, bytes(response.body))
         if outcome is not None:
             change = Change(
-                (digest,), page.now_ms, outcome, page.change_id, page.in_effect, page.is_unfinished
+                (digest,),
+                page.now_ms,
+                outcome,
+                page.outcome.change_id,
+                page.outcome.in_effect,
+                page.outcome.is_unfinished,
             )
             submissions.remember(page.browser, change, page.follows)
         return response

@@ -39,7 +39,7 @@ def shop():
 @pytest.fixture(scope="module")
 def clerk(shop):
     """A visitor whose pages have two rows."""
-    with console(shop.bootstrap_servers, limits=PATIENT | {"console.page:ROWS": 2}) as running:
+    with console(shop.bootstrap_servers, limits=PATIENT | {"console.page_request:ROWS": 2}) as running:
         yield Visitor.with_link(running.link)
 
 

@@ -11,7 +11,8 @@ from kbroker.client.admin.config_sources import DEFAULT, OF_THE_BROKER, SOURCES
 from kbroker.client.admin.survey import survey
 from kbroker.client.errors import Disconnected, Unreachable
 from kbroker.client.monitoring.health import BrokerHealth, Condition, Health, PartitionHealth
-from kbroker.console.page import Missing, Page
+from kbroker.console.failures import Missing
+from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order, config_rank
 from kbroker.errors import KafkaError
 

@@ -8,7 +8,8 @@ from kbroker.client.change_list.entries import NoChangeList, describe_changes, g
 from kbroker.client.change_list.reverts import reverts_of
 from kbroker.client.change_list.wording import details_of, name_of
 from kbroker.client.errors import ClientError
-from kbroker.console.page import INT32_MAX, Page
+from kbroker.console.page import Page
+from kbroker.console.page_request import INT32_MAX
 from kbroker.text.times import parse_time
 
 # The form's fields, which are also the options of `kbroker changes`, with their labels.

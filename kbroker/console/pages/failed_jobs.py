@@ -46,7 +46,7 @@ async def resend(page: Page) -> Response:
         async with _limited(page, choice) as run:
             await run.preview()
         await run.find_other_groups(GROUPS_SECONDS)
-        page.forget_shown()
+        page.question.forget()
         await page.topic(run.report.letter_topic)
         report = run.report
     previewed = report and _fields(choice) | _seen(report)

@@ -35,7 +35,9 @@ from kbroker.client.producing.producer import BATCH_BYTES, Producer
 from kbroker.client.search.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.console import effects
 from kbroker.console.display import address
-from kbroker.console.page import INT64_MAX, Page, status_of
+from kbroker.console.failures import status_of
+from kbroker.console.page import Page
+from kbroker.console.page_request import INT64_MAX
 from kbroker.console.pages.partitioning import choices, partitioner_for, selected_partitioner
 from kbroker.console.pages.selection import (
     Selection,
@@ -202,10 +204,10 @@ async def _send_round(page: Page, current: _Round) -> Response:
         if not (producer.last_possibly_stored_line() or producer.failures()):
             raise  # nothing was written, so the form can be submitted again
         return _failed(page, current._replace(progress=progress), placing, entries, error)
-    progress = progress._replace(sent=progress.sent + len(entries), follows=page.change_id)
-    page.is_unfinished = is_unfinished
+    progress = progress._replace(sent=progress.sent + len(entries), follows=page.outcome.change_id)
+    page.outcome.is_unfinished = is_unfinished
     onwards = _next_preview(page, current, stop, progress, producer.partitioner or "")
-    target = onwards if page.is_unfinished else address("topics", topic)
+    target = onwards if page.outcome.is_unfinished else address("topics", topic)
     sentence = (
         f"Sent {counted(len(entries), 'record')} to {topic}."
         if entries
@@ -320,10 +322,10 @@ def _failed(
         sent=progress.sent + producer.sent, handled=progress.handled.union(acknowledged)
     )
     if acknowledged or doubtful:
-        progress = progress._replace(follows=page.change_id)
-        page.is_unfinished, page.in_effect = True, _in_effect(producer.topic, progress)
+        progress = progress._replace(follows=page.outcome.change_id)
+        page.outcome.is_unfinished, page.outcome.in_effect = True, _in_effect(producer.topic, progress)
     else:
-        page.note_no_change()
+        page.outcome.note_no_change()
     refused = _record_id_of(entries[error.line - 1]) if isinstance(error, RecordRefused) else None
     return page.render(
         "send_failed.html",

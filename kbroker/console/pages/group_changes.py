@@ -25,7 +25,8 @@ from kbroker.client.progress.running_resets import OutdatedPreview, plan_running
 from kbroker.client.trash.undo import Forecast, forecast_group, undo_group
 from kbroker.console import effects
 from kbroker.console.display import address
-from kbroker.console.page import INT32_MAX, INT64_MAX, Page
+from kbroker.console.page import Page
+from kbroker.console.page_request import INT32_MAX, INT64_MAX
 from kbroker.console.pages import running_resets
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import position_of
@@ -102,9 +103,9 @@ async def _declare(
     A running group keeps committing, so its confirmation is tied only to the fact that it runs.
     """
     topic_ids = await check_topics(page.cluster, page.name, new)
-    page.forget_shown()
-    page.concerns(topic_ids)
-    page.shows("running" if is_running else [(tp, old.get(tp)) for tp in sorted(new)])
+    page.question.forget()
+    page.question.concerns(topic_ids)
+    page.question.shows("running" if is_running else [(tp, old.get(tp)) for tp in sorted(new)])
 
 
 async def _plan(page: Page) -> Reset:
@@ -179,7 +180,7 @@ async def delete(page: Page) -> Response:
         page.commands.of("group delete", page.name),
     )
     forecast = await forecast_group(page.cluster, page.name) if plan.offsets else Forecast({}, [])
-    page.shows(sorted(plan.offsets.items()), forecast.is_final)
+    page.question.shows(sorted(plan.offsets.items()), forecast.is_final)
     if page.is_confirmed:
         await groups.delete_group(page.cluster, page.name)
         undo = await undo_group(page.cluster, forecast, page.name, page.commands.for_messages)

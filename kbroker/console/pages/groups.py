@@ -36,7 +36,8 @@ from kbroker.client.resending import receipts
 from kbroker.client.resending.trust import Targets
 from kbroker.client.trash.group_losses import losses_of, resuming_words
 from kbroker.console.attention import Named
-from kbroker.console.page import Missing, Page
+from kbroker.console.failures import Missing
+from kbroker.console.page import Page
 from kbroker.console.pages.selection import decoder_of
 from kbroker.console.tables import Keys, Order
 from kbroker.errors import KafkaError

@@ -22,7 +22,8 @@ from kbroker.client.search.browsing import Entry
 from kbroker.client.search.record_filters import ByKey
 from kbroker.console import effects, record_form
 from kbroker.console.display import address
-from kbroker.console.page import INT32_MAX, Page
+from kbroker.console.page import Page
+from kbroker.console.page_request import INT32_MAX
 from kbroker.console.pages.failed_jobs import is_in_its_groups_topic, is_verified
 from kbroker.console.pages.partitioning import choices, partitioner_for, selected_partitioner
 from kbroker.console.pages.records import entry_of
@@ -209,7 +210,7 @@ async def _send(
         await producer.send(partition, body_of([record], [1]))
         await producer.settle()  # a failure is raised at the end of the block
         if producer.last_possibly_stored_line():
-            page.note_possible_write()
+            page.outcome.note_possible_write()
     sentence = f"Sent a record to partition {partition} of {topic}."
     return page.done(address("topics", topic), sentence, command, partial(effects.has_records, topic))
 

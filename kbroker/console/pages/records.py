@@ -26,7 +26,9 @@ from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.errors import ClientError
 from kbroker.client.search.browsing import Browser, Cursor, Entry, first_entry
-from kbroker.console.page import INT64_MAX, Leaderless, Missing, Page
+from kbroker.console.failures import Leaderless, Missing
+from kbroker.console.page import Page
+from kbroker.console.page_request import INT64_MAX
 from kbroker.console.pages.selection import (
     OFFSET_DIGITS_MAX,
     SEARCHES,

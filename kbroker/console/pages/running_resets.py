@@ -19,8 +19,9 @@ from kbroker.client.progress.reset_outcomes import outcome_of
 from kbroker.client.progress.resets import effect_of_move
 from kbroker.client.progress.running_resets import start_running_reset
 from kbroker.console.display import address
+from kbroker.console.failures import Missing
 from kbroker.console.memory import Observations
-from kbroker.console.page import Missing, Page
+from kbroker.console.page import Page
 from kbroker.model import PartitionKey
 
 # The time for one poll, which leaves time to render a page that tries again.

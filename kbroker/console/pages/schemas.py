@@ -11,7 +11,9 @@ from starlette.responses import Response
 from kbroker.client.decoding.decoded import Decoded, Form
 from kbroker.client.errors import ClientError
 from kbroker.client.schemas.names import id_in, subject_text
-from kbroker.console.page import INT32_MAX, Missing, Page
+from kbroker.console.failures import Missing
+from kbroker.console.page import Page
+from kbroker.console.page_request import INT32_MAX
 
 if TYPE_CHECKING:
     from kbroker.client.schemas.registry import Registry, Stored

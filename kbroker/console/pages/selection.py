@@ -26,7 +26,8 @@ from kbroker.client.errors import ClientError
 from kbroker.client.search.browsing import Browser, Cursor
 from kbroker.client.search.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
 from kbroker.client.search.time_ranges import TimeRange, range_ends, time_range
-from kbroker.console.page import Leaderless, Page
+from kbroker.console.failures import Leaderless
+from kbroker.console.page import Page
 from kbroker.console.record_form import bytes_of_hex
 from kbroker.console.submissions import digest_of
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
