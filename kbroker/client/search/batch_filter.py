@@ -71,7 +71,7 @@ class Search:
 
     def may_match(self, body: bytes) -> bool:
         """Return False if a batch's decompressed records (`body`) cannot contain a match, and need not be decoded."""
-        return self._filter.may_match(body) or self.guesses.needs_sample(self._tp[0])
+        return self._filter.may_match(body) or self.guesses.needs_sample(self._tp[0], body)
 
     async def matching(
         self, records: Sequence[Record], count_max: int | None

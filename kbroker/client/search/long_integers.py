@@ -19,7 +19,11 @@ from kbroker.protocol.record import Record
 
 # This many records of each topic are checked for evidence, even if the filter could skip their batches.
 SAMPLED_RECORDS = 1000
+# A batch that cannot have evidence is not decoded, and counts as one record for each of this many bytes.
+SKIPPED_RECORD_BYTES = 1000
 _TWO_BYTES_FOLLOW = 4  # the length prefix of an Avro string
+# The length of eight bytes as a varint, and the two zero bytes with which all evidence begins.
+_EVIDENCE_START = b"\x10\0\0"
 
 
 class IntegerGuesses:
@@ -30,13 +34,18 @@ class IntegerGuesses:
         self._guesses: Counter[tuple[str, str]] = Counter()  # by topic and part
         self._confirmed: set[tuple[str, str]] = set()
 
-    def needs_sample(self, topic: str) -> bool:
-        """Return whether `sample` needs more records of a topic."""
-        return self._sampled[topic] < SAMPLED_RECORDS
+    def needs_sample(self, topic: str, body: bytes) -> bool:
+        """Return whether `sample` needs the records in a batch's `body`."""
+        if self._sampled[topic] >= SAMPLED_RECORDS:
+            return False
+        if _EVIDENCE_START in body:
+            return True
+        self._sampled[topic] += 1 + len(body) // SKIPPED_RECORD_BYTES
+        return False
 
     def sample(self, topic: str, records: Sequence[Record]) -> None:
         """Look for evidence in the first records of a topic."""
-        for record in records[: SAMPLED_RECORDS - self._sampled[topic]]:
+        for record in records[: max(SAMPLED_RECORDS - self._sampled[topic], 0)]:
             self._sampled[topic] += 1
             self._check(topic, "key", record.key)
             self._check(topic, "value", record.value)

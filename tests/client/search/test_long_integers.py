@@ -4,7 +4,7 @@ import pytest
 
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.search.batch_filter import Criteria, Search
-from kbroker.client.search.long_integers import SAMPLED_RECORDS
+from kbroker.client.search.long_integers import SAMPLED_RECORDS, SKIPPED_RECORD_BYTES
 from kbroker.protocol.records import Record, encode_records
 
 SMALL, LARGE, EVIDENT = (each.to_bytes(8) for each in (42, 123_456_789, 123_456_900))
@@ -45,6 +45,17 @@ async def searched(criteria, *batches, **formats):
 @pytest.mark.parametrize("order", [1, -1])
 async def test_only_an_integer_in_the_same_part_of_the_topic_confirms_a_guess(topic, pairs, expected, order):
     batches = [("a", [(LARGE, None)]), (topic, pairs)][::order]
+
+    assert (0, [], expected) == await searched(Criteria(keys=["ann"]), *batches)
+
+
+@pytest.mark.parametrize(("size", "expected"), [(10, {}), (SKIPPED_RECORD_BYTES + 100, DOUBT)])
+async def test_batches_without_evidence_are_not_decoded_and_end_the_sample_by_their_size(size, expected):
+    texts = [(b"text", b"x" * size)] * SAMPLED_RECORDS
+    search = Search(Criteria(keys=["ann"]), RecordDecoder, print)
+    assert not search.may_match(encode_records([Record(0, 0, *texts[0])], 0))
+
+    batches = ("a", texts), ("a", [(LARGE, None), *[(SMALL, None)] * 200])
 
     assert (0, [], expected) == await searched(Criteria(keys=["ann"]), *batches)
 
