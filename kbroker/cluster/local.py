@@ -37,9 +37,9 @@ TERM = 1
 # The journal size above which the state is written as a snapshot and a new journal is started. This is enough for tens
 # of thousands of topic creations, and takes a few tenths of a second to replay at startup.
 JOURNAL_BYTES_MAX = 8 << 20
-# A shutdown compacts a journal with more entries of the change list, because startup would have to derive them again.
-# A running broker does not, because a compaction leaves it with several megabytes more memory.
-CHANGES_MAX = 2000
+# A shutdown compacts a journal with more entries of the change list, because startup would have to derive them again,
+# at about 20 µs each. A running broker does not, because a compaction leaves it with several megabytes more memory.
+CHANGES_MAX = 400
 # The commands that may use the reserved disk space, because a broker needs them to start on a full disk and to free space.
 _FREEING = (commands.RegisterBroker, commands.AlterConfigs, commands.DeleteTopics)
 
