@@ -82,7 +82,7 @@ class LogReader:
     ) -> None:
         self.topic = topic
         self.bounds = bounds  # omits partitions whose leaders did not report their offsets
-        self._cluster, self._fetch_bytes = cluster, fetch_bytes
+        self.cluster, self._fetch_bytes = cluster, fetch_bytes
         # For each partition, the current number of offsets per backward Fetch.
         self._spans: dict[int, int] = {}
         # The size of the larger (bulk) Fetch responses that a search uses, or 0 to disable them.
@@ -180,11 +180,11 @@ class LogReader:
         stop = min(offsets.stop, stable) if is_stable else offsets.stop
         isolation = READ_COMMITTED if is_stable else READ_UNCOMMITTED
         tp = (self.topic, partition)
-        part = await self._cluster.retry(lambda: self._read(tp, offsets.start, isolation))
+        part = await self.cluster.retry(lambda: self._read(tp, offsets.start, isolation))
         if isinstance(part, Withheld):
             return Stretch(range(offsets.start, min(part.offsets.stop, offsets.stop)), [], part)
         if part.outcome is Outcome.OUT_OF_RANGE:  # retention has deleted these records
-            start = (await known_offsets(self._cluster, [tp], EARLIEST)).get(tp, stop)
+            start = (await known_offsets(self.cluster, [tp], EARLIEST)).get(tp, stop)
             return Stretch(range(offsets.start, min(start, stop) if start > offsets.start else stop), [])
         # Raise the start bound to the log start offset, because a batch may begin with deleted records.
         if part.start > self.bounds[partition].start:
@@ -198,7 +198,7 @@ class LogReader:
 
     async def _read(self, tp: PartitionKey, offset: int, isolation: int) -> FetchResult | Withheld:
         part = await read_partition(
-            self._cluster,
+            self.cluster,
             tp,
             offset,
             self._bulk_bytes if tp[1] in self._bulk_spans else self._fetch_bytes,
@@ -206,7 +206,7 @@ class LogReader:
             remote_seconds_max=REMOTE_SECONDS_MAX,
         )
         if part.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-            leader = await self._cluster.leader(*tp)
+            leader = await self.cluster.leader(*tp)
             if (damage := await damage_at(leader, tp, offset)) is not None:
                 return damage
             if not await may_be_remote(leader, tp, offset):

@@ -20,7 +20,7 @@ HEADER_MARK = b"_schema_id"
 
 
 class NotFetched(Exception):
-    """A schema has not been fetched yet. Decoders never wait, so the caller awaits `fetch()` and tries again."""
+    """A decoder or filter lacks data, usually a schema. Neither waits, so the caller awaits `fetch()` and tries again."""
 
     def __init__(self, fetch: Callable[[], Awaitable[None]]) -> None:
         self.fetch = fetch

@@ -34,7 +34,7 @@ class RecordDecoder:
         schemas: frames.SchemasBySubject | None = None,
     ) -> None:
         self.key_as, self.value_as = key_as, value_as
-        self._topic, self._is_internal = topic, topic in internal_topics.TOPICS
+        self.topic, self._is_internal = topic, topic in internal_topics.TOPICS
         # True if the decoded text can differ from the stored bytes only for data with a Confluent schema id, or with a
         # byte pattern that `automatic` detects. A search can then skip decoding the batches that have neither.
         self.goes_by_marks = {key_as, value_as} <= {AUTO, "text", "json", "connect"} and not self._is_internal
@@ -58,7 +58,7 @@ class RecordDecoder:
     def value(self, record: Record) -> Decoded | None:
         """Decode the value."""
         if self._is_internal and self.value_as == AUTO:
-            return _attempt(partial(internal_topics.value_of, self._topic, record.key), record.value)
+            return _attempt(partial(internal_topics.value_of, self.topic, record.key), record.value)
         if self.schemas and record.headers and (found := self._by_header(record, "value", self.value_as)):
             return found
         return _attempt(self._value, record.value)

@@ -13,9 +13,9 @@ from typing import NamedTuple
 from kbroker.client.decoding.frames import Blocked, NotFetched, with_schemas
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import RegistryDown
-from kbroker.client.search.long_integers import IntegerGuesses
+from kbroker.client.search.long_integers import IntegerGuesses, WithIntegers
 from kbroker.client.search.record_filters import ByExpression, ByHeader, ByShownKey, ByText, Combined, Filter
-from kbroker.client.search.verdicts import Obstacle, Unjudged, Verdict, may_be_long
+from kbroker.client.search.verdicts import Unjudged
 from kbroker.model import PartitionKey
 from kbroker.protocol.record import Record
 
@@ -65,13 +65,14 @@ class Search:
 
         A new decoder is created, so that failed schema lookups are retried.
         """
-        self._tp, self._decoder = tp, self._decoder_of(tp[0])
-        self._filter = self._criteria.filter(self._decoder)
-        self._integer_filters: dict[frozenset[str], Filter] = {}
+        self._tp = tp
+        self._filter = WithIntegers(
+            self._criteria.filter, self._decoder_of(tp[0]), partial(self.guesses.add, tp[0])
+        )
 
     def may_match(self, body: bytes) -> bool:
         """Return False if a batch's decompressed records (`body`) cannot contain a match, and need not be decoded."""
-        return self._filter.may_match(body) or self.guesses.needs_sample(self._tp[0], body)
+        return self._filter.plain.may_match(body) or self.guesses.needs_sample(self._tp[0], body)
 
     async def matching(
         self, records: Sequence[Record], count_max: int | None
@@ -79,7 +80,7 @@ class Search:
         """Return up to `count_max` matching records, or all if it is None, and the record that stopped the search."""
         found: list[Record] = []
         self.guesses.sample(self._tp[0], records)
-        matches = partial(self._filter.matches, self._tp[1])
+        matches = partial(self._filter.plain.matches, self._tp[1])
         for record in records:
             try:
                 try:
@@ -89,7 +90,9 @@ class Search:
                 if verdict is False:
                     continue
                 if isinstance(verdict, Unjudged):
-                    verdict = await with_schemas(partial(self._with_integers, record, verdict))
+                    verdict = await with_schemas(
+                        partial(self._filter.reconsider, self._tp[1], record, verdict)
+                    )
                 if verdict is False:
                     continue
                 if isinstance(verdict, Unjudged):
@@ -101,33 +104,3 @@ class Search:
             if len(found) == count_max:
                 break
         return found, None
-
-    def _with_integers(self, record: Record, verdict: Verdict) -> Verdict:
-        """Evaluate an unjudged record again, reading its ambiguous key or value as an integer."""
-        parts: frozenset[str] = frozenset()
-        while isinstance(verdict, Unjudged):
-            if not self._is_ambiguous(record, verdict):
-                return verdict
-            parts |= {verdict.part}
-            verdict = self._integer_filter(parts).matches(self._tp[1], record)
-        if self._decoder.schemas is None:
-            for part in parts:
-                self.guesses.add(self._tp[0], part, record)
-        return verdict
-
-    def _is_ambiguous(self, record: Record, verdict: Unjudged) -> bool:
-        if verdict.obstacle is not Obstacle.UNDECODABLE or verdict.part == "header":
-            return False
-        decoded = self._decoder.key(record) if verdict.part == "key" else self._decoder.value(record)
-        return decoded is not None and may_be_long(decoded)
-
-    def _integer_filter(self, parts: frozenset[str]) -> Filter:
-        if parts not in self._integer_filters:
-            key_as, value_as = (
-                "int" if part in parts else self._decoder.format_of(part) for part in ("key", "value")
-            )
-            decoder = RecordDecoder(
-                self._tp[0], key_as=key_as, value_as=value_as, schemas=self._decoder.schemas
-            )
-            self._integer_filters[parts] = self._criteria.filter(decoder)
-        return self._integer_filters[parts]

@@ -98,6 +98,14 @@ class Found(NamedTuple):
     unjudged: int = 0  # the number of records before the cursor on which the filter could not be evaluated
 
 
+class Counted(NamedTuple):
+    """The number of entries that a count has passed, and the cursor at which it continues."""
+
+    matches: int
+    cursor: Cursor
+    unjudged: int  # the number of records that were damaged, or on which the filter could not be evaluated
+
+
 @dataclass(slots=True)
 class _Lane:
     """The progress of one page or search in one partition."""
@@ -108,6 +116,7 @@ class _Lane:
     waiting: deque[Entry] = field(default_factory=deque)
     # Offsets of records on which the filter could not be evaluated.
     unjudged: list[int] = field(default_factory=list)
+    matches: int | None = None  # in a count, the number of entries, none of which is kept in `waiting`
 
 
 class Browser:
@@ -188,6 +197,20 @@ class Browser:
             unjudged += sum(offset not in ahead for offset in lane.unjudged)
         return Found(entries, ends, unjudged)
 
+    async def count(self, cursor: Mapping[int, int], deadline: float) -> Counted:
+        """Count entries until the monotonic time `deadline`. At least one response is read, even after the deadline."""
+        lanes = [_Lane(partition, at, matches=0) for partition, at in cursor.items()]
+        is_late = False
+        for lane in lanes:
+            while self.ahead(lane.partition, lane.at) and not is_late:
+                await self._read(lane, SEARCH_SPAN, TURN_SECONDS)
+                is_late = time.monotonic() >= deadline
+        return Counted(
+            sum(lane.matches or 0 for lane in lanes),
+            {lane.partition: lane.at for lane in lanes},
+            sum(len(lane.unjudged) for lane in lanes),
+        )
+
     async def whole(
         self, partition: int, offsets: range, on_unjudged: Callable[[int, int], None] | None = None
     ) -> AsyncGenerator[Entry, None]:
@@ -237,6 +260,11 @@ class Browser:
                         entry, is_judged = await self._judged_with_schemas(entry)
                     if not is_judged:
                         lane.unjudged.append(record.offset)
+                    elif entry and lane.matches is not None:
+                        if entry.note and entry.kind != Kind.MARKER:
+                            lane.unjudged.append(record.offset)
+                        else:
+                            lane.matches += 1
                     elif entry:
                         lane.waiting.append(await with_schemas(partial(entry.cut, self._decoder)))
                         size += entry.key_bytes + entry.value_bytes

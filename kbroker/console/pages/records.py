@@ -77,7 +77,8 @@ class Listing(NamedTuple):
     skipped: int = 0  # the number of offsets that the live tail skipped to keep up
     gap: str | None = None  # the URL of the page that shows the skipped records
     deleted: int = 0  # the number of offsets that were deleted before the live tail read them
-    missed: int = 0  # the sum of `skipped` and `deleted` since the live tail started
+    # The sum of `skipped` and `deleted` since the live tail started, or the offsets deleted before a search read them.
+    missed: int = 0
     is_truncated: bool = False  # whether a log now ends before the live tail's position
 
 
@@ -86,12 +87,13 @@ async def browse(page: Page) -> Response:
     began = time.monotonic()
     topic = await page.cluster.topic(page.name)
     selection = listing = None
+    is_count = page.text("only") == "count" and not page.text("live")
     with page.attempt():
-        selection = await selection_of(page, topic, has_range=not page.text("live"))
+        selection = await selection_of(page, topic, has_range=not page.text("live"), is_count=is_count)
         if page.text("live"):
             listing = await _tail(page, selection)
-        elif selection.wanted is not None:
-            listing = await _search(page, selection, began)
+        elif selection.wanted is not None or is_count:
+            listing = await _search(page, selection, began, is_count=is_count)
         else:
             listing = await _one_page(page, selection)
     return page.render(
@@ -100,6 +102,7 @@ async def browse(page: Page) -> Response:
         mirroring=None if page.text("live") else await mirroring_of(page.cluster, page.name),
         selection=selection,
         listing=listing,
+        is_count=is_count,
         searches=SEARCHES,
         formats=FORMATS,
         chosen=chosen_in(page),
@@ -142,27 +145,49 @@ def _reader_from(page: Page, selection: Selection, start: Cursor) -> LogReader:
     return LogReader(page.cluster, page.name, bounds)
 
 
-async def _search(page: Page, selection: Selection, began: float) -> Listing:
-    origin = selection.start or selection.ends
+async def _search(page: Page, selection: Selection, began: float, *, is_count: bool) -> Listing:
+    """Run one step of a search. The URL of the next step has the offsets that are left, from `at` to `goal`."""
+    backwards, beginnings = selection.start is None, selection.beginnings
+    origin, goal = selection.start or selection.ends, beginnings if backwards else selection.ends
     cursor = selection.cursor(page, "at", origin)
-    browser = selection.browser(backwards=selection.start is None, as_stored=bool(page.text("stored")))
+    browser = selection.browser(backwards=backwards, as_stored=bool(page.text("stored")))
+    seconds, deadline_min = FIRST_SEARCH_SECONDS, -math.inf
     if cursor:
-        step_seconds = min(STEP_SETUP_FACTOR * (time.monotonic() - began), STEP_SECONDS_MAX)
-        found = await browser.page(cursor, RECORDS, SEARCH_SECONDS, deadline_min=began + step_seconds)
+        seconds = SEARCH_SECONDS
+        deadline_min = began + min(STEP_SETUP_FACTOR * (time.monotonic() - began), STEP_SECONDS_MAX)
+    at = cursor or origin
+    entries: list[Entry] = []
+    if is_count:
+        matches, reached, unjudged = await browser.count(at, max(time.monotonic() + seconds, deadline_min))
     else:
-        found = await browser.page(origin, RECORDS, FIRST_SEARCH_SECONDS)
-    left, total = browser.offsets_left(found.cursor), browser.offsets_left(origin)
-    unjudged = _so_far(page, selection, "unjudged") + found.unjudged
-    matches = _so_far(page, selection, "found") + len(found.entries)
-    more = _url_at(page, selection, "at", found.cursor, unjudged=unjudged, found=matches) if left else None
+        entries, reached, unjudged = await browser.page(at, RECORDS, seconds, deadline_min=deadline_min)
+        matches = len(entries)
+    left = browser.offsets_left(reached)
+    step = {
+        "searched": browser.offsets_left(at) - left,
+        "found": matches,
+        "unjudged": unjudged,
+        "missed": _deleted_since_last_step(page, selection, at),
+    }
+    totals = {name: _so_far(page, selection, name) + count for name, count in step.items()}
+    # The cursor skips the deleted offsets, so that the next step does not count them again.
+    reached = {partition: max(offset, beginnings[partition]) for partition, offset in reached.items()}
+    goal_text = cursor_text(goal, "" if selection.is_recreated else page.text("goal"))
     return Listing(
-        found.entries,
-        more=more,
-        searched=max(total - left, 0),
-        total=total,
-        matches=matches,
-        unjudged=unjudged,
+        entries,
+        more=_url_at(page, selection, "at", reached, goal=goal_text, **totals) if left else None,
+        searched=totals["searched"],
+        total=totals["searched"] + left,
+        matches=totals["found"],
+        unjudged=totals["unjudged"],
+        missed=totals["missed"],
     )
+
+
+def _deleted_since_last_step(page: Page, selection: Selection, at: Cursor) -> int:
+    """Return how many of the offsets that the previous step of a search left unread have been deleted since."""
+    goal = selection.cursor(page, "goal", at) or at
+    return selection.deleted_between(*((goal, at) if selection.start is None else (at, goal)))
 
 
 async def _tail(page: Page, selection: Selection) -> Listing:
@@ -195,7 +220,7 @@ async def _tail(page: Page, selection: Selection) -> Listing:
     )
 
 
-def _url_at(page: Page, selection: Selection, field: str, cursor: Cursor, **totals: int) -> str:
+def _url_at(page: Page, selection: Selection, field: str, cursor: Cursor, **totals: int | str) -> str:
     """Return the current URL with `cursor` as its only cursor, and with running totals that `_so_far` reads."""
     others = dict.fromkeys(("before", "after", "at", "since"))
     previous = next(filter(None, map(page.fields.get, (field, *others))), "")

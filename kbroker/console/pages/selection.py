@@ -12,18 +12,21 @@ request, so a URL or form with cursors also has the time of the first request, `
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 from kbroker.client.admin import position_text
 from kbroker.client.admin.positions import Position, offsets_of
 from kbroker.client.admin.topic_description import id_of
+from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.log_reader import BULK_BYTES, Bounds, LogReader
 from kbroker.client.decoding.names import AUTO, FORMATS
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import ClientError
 from kbroker.client.search.browsing import Browser, Cursor
+from kbroker.client.search.long_integers import IntegerSample, WithIntegers
 from kbroker.client.search.record_filters import ByExpression, ByKey, ByShownKey, ByText, Filter
 from kbroker.client.search.time_ranges import TimeRange, range_ends, time_range
 from kbroker.console.failures import Leaderless
@@ -74,7 +77,8 @@ class Selection:
     reader: LogReader
     partitions: list[int]
     decoder: RecordDecoder
-    wanted: Filter | None
+    # Returns the search's filter, which may read records through the given connections.
+    wanted: Callable[[Cluster], Filter] | None
     span: Span
     incarnation: str  # a digest of the cluster id and the topic id
     is_recreated: bool  # whether the request has another incarnation
@@ -122,22 +126,32 @@ class Selection:
         """Return the number of offsets from `cursor` onwards that have been deleted from the start of the log."""
         return sum(max(start - cursor[partition], 0) for partition, start in self.beginnings.items())
 
+    def deleted_between(self, low: Cursor, high: Cursor) -> int:
+        """Return the number of offsets from `low` up to `high` that have been deleted from the start of the log."""
+        return sum(len(range(low[each], min(high[each], start))) for each, start in self.beginnings.items())
+
     def browser(
         self, *, backwards: bool, as_stored: bool = False, reader: LogReader | None = None
     ) -> Browser:
         """Return a `Browser` that pages through the selected records."""
+        reader = reader or self.reader
         return Browser(
-            reader or self.reader,
+            reader,
             backwards=backwards,
             as_stored=as_stored,
-            wanted=self.wanted,
+            wanted=None if self.wanted is None else self.wanted(reader.cluster),
             times=self.span.times,
             decoder=self.decoder,
         )
 
 
 async def selection_of(
-    page: Page, topic: MetadataResponseTopic, *, is_whole: bool = False, has_range: bool = True
+    page: Page,
+    topic: MetadataResponseTopic,
+    *,
+    is_whole: bool = False,
+    has_range: bool = True,
+    is_count: bool = False,
 ) -> Selection:
     """Build a `Selection` from the request's `PARAMETERS`. Without `has_range`, From and Until are ignored.
 
@@ -147,11 +161,13 @@ async def selection_of(
     one = page.integer("partition", 0, len(topic.partitions) - 1)
     # The filter has its own decoder, because a failing registry must stop a search, but not the display of its matches.
     seconds = math.inf if is_whole else SCHEMA_SECONDS
-    decoder, wanted = decoder_of(page), _filter_of(page, decoder_of(page, strict_seconds=seconds))
+    decoder, strict_decoder = decoder_of(page), decoder_of(page, strict_seconds=seconds)
+    filter_of = _filter_of(page)
     # A key search reads every partition too. A key's partition depends on the producer and on the partition count.
     partitions = list(range(len(topic.partitions))) if one is None else [one]
-    bulk_bytes = 0 if wanted is None else BULK_BYTES
+    bulk_bytes = BULK_BYTES if filter_of or is_count else 0
     reader = await LogReader.open(page.cluster, page.name, partitions, bulk_bytes=bulk_bytes)
+    wanted = None if filter_of is None else _with_integers(filter_of, strict_decoder, dict(reader.bounds))
     span = await _apply_range(page, reader) if has_range else Span()
     incarnation = digest_of(page.cluster.cluster_id, id_of(topic))
     is_recreated = page.text("incarnation") not in ("", incarnation)
@@ -243,19 +259,31 @@ def position_of(page: Page, field: str, now_ms: int | None = None) -> Position |
         raise ClientError(str(error)) from None
 
 
-def _filter_of(page: Page, decoder: RecordDecoder) -> Filter | None:
+def _with_integers(
+    filter_of: Callable[[RecordDecoder], Filter], decoder: RecordDecoder, logs: dict[int, Bounds]
+) -> Callable[[Cluster], Filter]:
+    """Return `Selection.wanted`. The evidence of integers comes from the whole `logs`, regardless of From and Until."""
+
+    def wanted(cluster: Cluster) -> Filter:
+        return WithIntegers(
+            filter_of, decoder, IntegerSample(LogReader(cluster, decoder.topic, logs)).confirms
+        )
+
+    return wanted
+
+
+def _filter_of(page: Page) -> Callable[[RecordDecoder], Filter] | None:
     by, text = page.text("by") or "text", page.text("q")
     if by not in SEARCHES:
         raise ClientError(f"cannot search by {by!r}. Choose from {', '.join(SEARCHES)}")
     if by == "key" and page.fields.get("q"):
-        return ByShownKey(
-            page.fields["q"], decoder
-        )  # use the raw field, because spaces are significant in a key
+        return partial(ByShownKey, page.fields["q"])  # not stripped, because spaces are significant in a key
     if not text:
         return None
     if by == "key-hex":
-        return ByKey(bytes_of_hex(text, "the key"))
-    return ByExpression(text, decoder) if by == "jmespath" else ByText(text, decoder)
+        by_key = ByKey(bytes_of_hex(text, "the key"))
+        return lambda _: by_key
+    return partial(ByExpression, text) if by == "jmespath" else partial(ByText, text)
 
 
 def cursor_text(cursor: Mapping[int, int], previous: str) -> str:
