@@ -191,6 +191,9 @@ ROUTES: dict[str, Route] = {
         _leader(lambda request: (request.topic_data[0].name, request.topic_data[0].partition_data[0].index))
     ),
     "ListOffsets": Route(_leader(_first_of_partitions)),
+    "OffsetForLeaderEpoch": Route(
+        _leader(lambda request: (request.topics[0].topic, request.topics[0].partitions[0].partition))
+    ),
     "DeleteRecords": Route(_leader(_first_of_partitions)),
     "RestoreRecords": Route(_restore, _always),
     # The trash

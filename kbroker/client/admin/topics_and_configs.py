@@ -267,17 +267,28 @@ async def known_offsets(
     cluster: Cluster, tps: Iterable[PartitionKey], when: int, *, isolation: int = READ_UNCOMMITTED
 ) -> dict[PartitionKey, int]:
     """Return the offsets for the timestamp `when`, omitting partitions whose leader does not report an offset in time."""
+    results = await known_offset_results(cluster, tps, when, isolation=isolation)
+    return {tp: part.offset for tp, part in results.items()}
+
+
+async def known_offset_results(
+    cluster: Cluster, tps: Iterable[PartitionKey], when: int, *, isolation: int = READ_UNCOMMITTED
+) -> dict[PartitionKey, ListOffsetsPartitionResponse]:
+    """Return the successful ListOffsets results from which `known_offsets` takes the offsets."""
     wanted = list(tps)
     # Try the cached leaders first. They are usually still correct, and Metadata for thousands of topics costs more than
     # ListOffsets.
     responses = await _ask_leaders(cluster, wanted, when, isolation)
-    found = {tp: part.offset for tp, part in responses.items() if not part.error_code}
+    found = {tp: part for tp, part in responses.items() if not part.error_code}
     missing, deadline = set(wanted) - found.keys(), time.monotonic() + cluster.short_wait_seconds
     while missing:
         await cluster.metadata(sorted({topic for topic, _ in missing}))
         responses = await _ask_leaders(cluster, missing, when, isolation)
         missing = {tp for tp, part in responses.items() if code_of(part.error_code).retriable}
-        found |= {tp: _found(tp, part).offset for tp, part in responses.items() if tp not in missing}
+        for tp, part in responses.items():
+            if tp not in missing:
+                _found(tp, part)  # raises the partition's error
+                found[tp] = part
         if not missing or time.monotonic() >= deadline:
             break
         await asyncio.sleep(ASK_AGAIN_SECONDS)

@@ -6,5 +6,6 @@
 - `fetch_results` builds a Fetch request, and decides what the response means for each partition.
 - `batches` decodes fetched batches and checks their CRCs. `damage` finds out whether a broker withholds damaged
   batches.
+- `truncation` finds out whether a new leader has lost records that a reader has passed.
 - `record_json` writes a record as the JSON object that `kbroker produce` reads.
 """

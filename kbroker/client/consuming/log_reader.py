@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from kbroker.client.admin.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from kbroker.client.admin.tiers import may_be_remote
-from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, known_offsets
+from kbroker.client.admin.topics_and_configs import EARLIEST, LATEST, known_offset_results, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.consumer import name_of, unreadable_text
 from kbroker.client.consuming.damage import Withheld, damage_at
@@ -82,6 +82,8 @@ class LogReader:
     ) -> None:
         self.topic = topic
         self.bounds = bounds  # omits partitions whose leaders did not report their offsets
+        # The leader epochs in which `open` read the end offsets, if the leaders reported them.
+        self.epochs: dict[int, int] = {}
         self.cluster, self._fetch_bytes = cluster, fetch_bytes
         # For each partition, the current number of offsets per backward Fetch.
         self._spans: dict[int, int] = {}
@@ -103,9 +105,11 @@ class LogReader:
         """Look up the current offset bounds of these partitions, and return a reader for them."""
         starts = await known_offsets(cluster, [(topic, each) for each in partitions], EARLIEST)
         stables = await known_offsets(cluster, starts, LATEST, isolation=READ_COMMITTED)
-        ends = await known_offsets(cluster, stables, LATEST)
-        bounds = {tp[1]: Bounds(starts[tp], stables[tp], ends[tp]) for tp in sorted(ends)}
-        return cls(cluster, topic, bounds, fetch_bytes=fetch_bytes, bulk_bytes=bulk_bytes)
+        ends = await known_offset_results(cluster, stables, LATEST)
+        bounds = {tp[1]: Bounds(starts[tp], stables[tp], ends[tp].offset) for tp in sorted(ends)}
+        reader = cls(cluster, topic, bounds, fetch_bytes=fetch_bytes, bulk_bytes=bulk_bytes)
+        reader.epochs = {tp[1]: end.leader_epoch for tp, end in ends.items() if end.leader_epoch >= 0}
+        return reader
 
     async def forwards(self, partition: int, offsets: range) -> AsyncGenerator[Stretch, None]:
         """Yield the batches of a range, the oldest first."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import aclosing
 from typing import NamedTuple
 
@@ -22,6 +22,7 @@ from kbroker.client.admin.topic_description import mirroring_of
 from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.consuming.log_reader import LogReader
 from kbroker.client.consuming.record_json import document
+from kbroker.client.consuming.truncation import truncations
 from kbroker.client.decoding.frames import with_schemas
 from kbroker.client.decoding.names import FORMATS
 from kbroker.client.errors import ClientError
@@ -79,7 +80,9 @@ class Listing(NamedTuple):
     deleted: int = 0  # the number of offsets that were deleted before the live tail read them
     # The sum of `skipped` and `deleted` since the live tail started, or the offsets deleted before a search read them.
     missed: int = 0
-    is_truncated: bool = False  # whether a log now ends before the live tail's position
+    # By partition, the offset to which a new leader has truncated the log, and from which the live tail has read again.
+    truncated_to: Mapping[int, int] = {}
+    is_truncated: bool = False  # whether another log now ends before the live tail's position
 
 
 async def browse(page: Page) -> Response:
@@ -172,7 +175,7 @@ async def _search(page: Page, selection: Selection, began: float, *, is_count: b
     totals = {name: _so_far(page, selection, name) + count for name, count in step.items()}
     # The cursor skips the deleted offsets, so that the next step does not count them again.
     reached = {partition: max(offset, beginnings[partition]) for partition, offset in reached.items()}
-    goal_text = cursor_text(goal, "" if selection.is_recreated else page.text("goal"))
+    goal_text = selection.updated(page, "goal", goal)
     return Listing(
         entries,
         more=_url_at(page, selection, "at", reached, goal=goal_text, **totals) if left else None,
@@ -195,6 +198,9 @@ async def _tail(page: Page, selection: Selection) -> Listing:
     since = selection.cursor(page, "since", selection.beginnings)
     if selection.is_recreated:
         since = selection.beginnings
+    epochs = selection.cursor(page, "epochs", selection.reader.epochs)
+    truncated_to = await truncations(selection.reader, since, epochs) if since and epochs else {}
+    since = since and since | truncated_to
     reader = _reader_from(page, selection, since or selection.beginnings)
     browser = selection.browser(backwards=True, as_stored=bool(page.text("stored")), reader=reader)
     found = await browser.page(selection.ends, RECORDS, SEARCH_SECONDS if since else FIRST_SEARCH_SECONDS)
@@ -204,29 +210,33 @@ async def _tail(page: Page, selection: Selection) -> Listing:
     )
     missed = _so_far(page, selection, "missed") + skipped + deleted
     place = {"before" if selection.wanted is None else "at": cursor_text(found.cursor, "")}
+    epochs_text = selection.updated(page, "epochs", selection.reader.epochs)
     return Listing(
         found.entries,
         unjudged=unjudged,
-        tail=_url_at(page, selection, "since", selection.ends, unjudged=unjudged, missed=missed),
+        tail=_url_at(
+            page, selection, "since", selection.ends, epochs=epochs_text, unjudged=unjudged, missed=missed
+        ),
         skipped=skipped,
         gap=page.here(
-            **dict.fromkeys(("live", "since", "unjudged", "missed", "from", "until", "now")),
+            **dict.fromkeys(("live", "since", "epochs", "unjudged", "missed", "from", "until", "now")),
             **place,
             incarnation=selection.incarnation,
         ),
         deleted=deleted,
         missed=missed,
+        truncated_to=truncated_to,
         is_truncated=any(at > selection.reader.bounds[each].end for each, at in (since or {}).items()),
     )
 
 
-def _url_at(page: Page, selection: Selection, field: str, cursor: Cursor, **totals: int | str) -> str:
-    """Return the current URL with `cursor` as its only cursor, and with running totals that `_so_far` reads."""
+def _url_at(page: Page, selection: Selection, field: str, cursor: Cursor, **carried: int | str) -> str:
+    """Return the current URL with `cursor` as its only cursor, and with the fields in `carried` that are not 0."""
     others = dict.fromkeys(("before", "after", "at", "since"))
     previous = next(filter(None, map(page.fields.get, (field, *others))), "")
     text = cursor_text(cursor, "" if selection.is_recreated else previous)
-    counts = {name: count or None for name, count in totals.items()}
-    return page.here(**(others | {field: text}), **selection.continuation, **counts)
+    fields = {name: value or None for name, value in carried.items()}
+    return page.here(**(others | {field: text}), **selection.continuation, **fields)
 
 
 def _so_far(page: Page, selection: Selection, total: str) -> int:

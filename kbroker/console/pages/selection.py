@@ -112,6 +112,10 @@ class Selection:
         """Return the cursor in a field as `cursor_of` does, or None if the topic has been recreated since."""
         return None if self.is_recreated else cursor_of(page, field, origin)
 
+    def updated(self, page: Page, field: str, cursor: Cursor) -> str:
+        """Return the text of a field's cursor for the next request. Partitions without a leader keep their value."""
+        return cursor_text(cursor, "" if self.is_recreated else page.text(field))
+
     def omissions(self, unjudged: int = 0, *, start: Cursor | None = None) -> Omissions:
         """Return what a result of this selection leaves out. `start` replaces the selection's own start."""
         start = start or self.start or self.beginnings
