@@ -39,6 +39,19 @@ def walk_records(data: bytes | memoryview, position: int, count: int, newest: in
     return position, newest
 
 
+def skip_older(data: bytes | memoryview, position: int, count: int, time_min: int) -> tuple[int, int]:
+    """Skip up to `count` records, as long as their timestamp deltas are below `time_min`.
+
+    Return the position after them, and their number. Raises IndexError as `walk_records` does.
+    """
+    for skipped in range(count):
+        after, newest = walk_records(data, position, 1, time_min - 1)
+        if newest >= time_min:
+            return position, skipped
+        position = after
+    return position, count
+
+
 def check_lengths(batch: RecordBatch, decompressed_max: int) -> None:
     """Raise KafkaError unless the lengths and the count of a stored batch's records add up to its size."""
     body, count = plain_body(batch, decompressed_max), batch.count

@@ -58,26 +58,27 @@ class TimeSearches:
         If `timestamp` is None, search for the largest timestamp. `done` gets the result or a KafkaError, at once or
         later.
         """
-        self._start(self._search(partition, timestamp, up_to, requester, in_turn=False), done)
+        self._start(self.search(partition, timestamp, up_to, requester), done)
 
     def find_in_turn(self, partition: Partition, timestamp: int, up_to: int, done: Resume) -> None:
         """Search as `find` does, but queue behind earlier calls of this method, because thousands may arrive at once."""
-        self._start(self._search(partition, timestamp, up_to, None, in_turn=True), done)
+        self._start(self.search(partition, timestamp, up_to, None, in_turn=True), done)
 
     def _start(self, search: Search, done: Resume) -> None:
         job = Job(search, self._queue, expected=(KafkaError,))
         job.report_to(lambda error: done(job.result if error is None else None, error))
         job.start()
 
-    def _search(
+    def search(
         self,
         partition: Partition,
         timestamp: int | None,
         up_to: int,
         requester: Requester | None,
         *,
-        in_turn: bool,
+        in_turn: bool = False,
     ) -> Search:
+        """Search as `find` does, but as part of the caller's job. Raises KafkaError."""
         clock = self._queue.scheduler.clock
         deadline = clock.monotonic() + ARCHIVE_SECONDS_MAX
         while True:
@@ -111,9 +112,13 @@ class TimeSearches:
                 has_place = True
             return (yield from self._in_thread(work))
 
-        search = lookup.find(partition.log, timestamp, up_to, blocking, self._decompressed_max)
+        check = partial(_check_leader, partition, partition.leader_epoch)
         try:
-            return (yield from as_long_as(partial(_check_leader, partition, partition.leader_epoch), search))
+            return (
+                yield from lookup.find(
+                    partition.log, timestamp, up_to, blocking, self._decompressed_max, check
+                )
+            )
         finally:
             if has_place:
                 self._places.leave()

@@ -2,13 +2,15 @@
 
 import pytest
 
+from kbroker.cooperative import SLICE
 from kbroker.errors import ErrorCode
 from kbroker.protocol import compression
 from kbroker.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from kbroker.protocol.records import build_batch, record
+from kbroker.replication import time_search
 from kbroker.replication.append_waiters import WRITTEN
 from kbroker.replication.time_search import SEARCHES_MAX
-from kbroker.server.handlers.list_offsets import handle_list_offsets
+from kbroker.server.handlers.list_offsets import SEARCH_ITEMS, handle_list_offsets
 from kbroker.storage.segments import lookup
 from tests.support.in_memory_broker import InMemoryBroker
 
@@ -35,13 +37,13 @@ def fill(house, batch):
 @pytest.mark.parametrize("timestamp", [9_999, -3])
 def test_list_offsets_passes_the_records_of_few_large_batches_in_one_turn(house, monkeypatch, timestamp):
     fill(house, build_batch([record(b"x", timestamp=time) for time in range(10_000)], codec=compression.LZ4))
-    walk_records, walked = lookup.walk_records, [0]
+    skip_older, walked = lookup.skip_older, [0]
 
-    def counting(records, position, count, newest):
+    def counting(records, position, count, time_min):
         walked[-1] += count
-        return walk_records(records, position, count, newest)
+        return skip_older(records, position, count, time_min)
 
-    monkeypatch.setattr(lookup, "walk_records", counting)
+    monkeypatch.setattr(lookup, "skip_older", counting)
     asked = [ListOffsetsPartition(partition_index=index, timestamp=timestamp) for index in range(PARTITIONS)]
     request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="t", partitions=asked)])
 
@@ -84,3 +86,48 @@ def test_a_search_ends_with_an_error_if_the_leader_epoch_has_changed_during_its_
     house.step()
 
     assert [ErrorCode.NOT_LEADER_OR_FOLLOWER] == errors
+
+
+def begin_list_offsets(house, partitions=PARTITIONS):
+    asked = [ListOffsetsPartition(partition_index=index, timestamp=0) for index in range(partitions)]
+    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="t", partitions=asked)])
+    return house.begin(handle_list_offsets, house.call(11), request)
+
+
+def test_list_offsets_starts_no_job_or_timer_for_an_untiered_partition(house, monkeypatch):
+    fill(house, build_batch([record(b"x", timestamp=5)]))
+    timers = len(house.clock.timers)
+    monkeypatch.delattr(time_search, "Job")
+
+    response = begin_list_offsets(house)
+
+    assert [(0, 5)] * PARTITIONS == [(each.offset, each.timestamp) for each in response.topics[0].partitions]
+    assert timers == len(house.clock.timers)
+
+
+def test_list_offsets_pauses_between_many_short_searches():
+    house, count = InMemoryBroker(), SLICE // SEARCH_ITEMS + 1
+    house.create("t", count)
+    for index in range(count):
+        house.produce("t", b"x", partition=index)
+
+    assert begin_list_offsets(house, count).response is None
+
+
+def test_a_search_pauses_between_batches_that_are_not_small(house):
+    fill(house, build_batch([record(bytes(lookup.LOOP_BYTES_MAX // 2), timestamp=5)]))
+
+    assert begin_list_offsets(house).response is None
+    assert [] == house.broker.threads.waiting
+
+
+async def test_list_offsets_reads_large_batches_in_a_thread_and_fails_only_the_partition_that_moved(house):
+    first = fill(house, LARGE)[0]
+    slot = begin_list_offsets(house)
+    assert (None, 1) == (slot.response, len(house.broker.threads.waiting))
+
+    first.lead(1, first.leader_epoch + 2)
+
+    partitions = (await house.finished(slot)).topics[0].partitions
+    expected = [(ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)] + [(ErrorCode.NONE, 0)] * (PARTITIONS - 1)
+    assert expected == [(each.error_code, each.offset) for each in partitions]

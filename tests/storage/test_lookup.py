@@ -80,7 +80,7 @@ def test_the_first_record_since_a_time_is_found_among_times_in_any_order(broker,
 @pytest.mark.parametrize("timestamp", [9_999, None])
 def test_a_step_passes_only_some_records_of_a_large_batch(broker, monkeypatch, timestamp):
     log, records = log_of(broker, [range(10_000)]), []
-    note_calls(monkeypatch, lookup, "walk_records", records, lambda _, at, count, newest: count)
+    note_calls(monkeypatch, lookup, "skip_older", records, lambda _, at, count, time_min: count)
     note_calls(monkeypatch, lookup, "length_at", records)
 
     found, most = count_between_yields(lookup.find(log, timestamp, log.end, handed_out), records)

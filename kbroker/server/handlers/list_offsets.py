@@ -42,6 +42,8 @@ READ_COMMITTED: Final = 1
 
 UNKNOWN: Final = -1
 
+# The cost of a search by timestamp that ends in its first step, in the scheduler's items of work.
+SEARCH_ITEMS: Final = 10
 # The most tiered partitions of one request that may wait for the bucket at the same time.
 TIERED_AT_ONCE = 10
 # The longest wait for the manifest that has the leader epoch of the earliest offset. After that, the offset is returned
@@ -254,18 +256,24 @@ def _search(
     searches: _Searches,
 ) -> Steps[OffsetAtTime | None]:
     """Return offset, timestamp and leader epoch for `timestamp`; None if there is no such record below `end`."""
-    find = services.partitions.searches.find
+    time_searches = services.partitions.searches
+    since = None if timestamp == MAX_TIMESTAMP else timestamp
     # As in Kafka, search up to the high watermark even for read_committed. A result at or beyond `end` is dropped below.
-    if timestamp == MAX_TIMESTAMP:
-        search = partial(find, partition, None, partition.high_watermark, requester=searches)
+    up_to = partition.high_watermark if timestamp == MAX_TIMESTAMP else end
+    if partition.tier is None:
+        # A local search has no time limit, so it needs no job of its own.
+        found = yield from time_searches.search(partition, since, up_to, searches)
+        yield SEARCH_ITEMS
     else:
-        search = partial(find, partition, timestamp, end, requester=searches)
-    seconds = inf
-    if partition.tier is not None:
+        search = partial(time_searches.find, partition, since, up_to, requester=searches)
         limit = request.timeout_ms * 0.001 if request.timeout_ms > 0 else inf
         seconds = searches.began + min(limit, ARCHIVE_SECONDS_MAX) - services.clock.monotonic()
-    if seconds <= 0 or (found := (yield with_timeout(services.clock, seconds, search))) is TIMED_OUT:
-        raise KafkaError(ErrorCode.REQUEST_TIMED_OUT)
+        if seconds <= 0:
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT)
+        outcome = yield with_timeout(services.clock, seconds, search)
+        if outcome is TIMED_OUT:
+            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT)
+        found = outcome
     return found if found is not None and found[0] < end else None
 
 

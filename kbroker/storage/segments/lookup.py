@@ -17,7 +17,7 @@ from kbroker.cooperative import ITEM_BYTES, Steps, Work, as_long_as, run_now
 from kbroker.errors import ErrorCode, KafkaError, ProtocolError
 from kbroker.protocol import compression
 from kbroker.protocol.records import RecordBatch, read_varint
-from kbroker.protocol.walking import length_at, walk_records
+from kbroker.protocol.walking import length_at, skip_older
 from kbroker.seams import Disk, File
 from kbroker.storage.segments import scan
 from kbroker.storage.segments.index import OFFSET_ENTRY_SIZE, TIME_ENTRY_SIZE, OffsetIndex
@@ -36,6 +36,8 @@ HEADERS_PER_STEP = 200
 RECORDS_PER_STEP = 500
 # A batch larger than this, compressed or not, is read and decompressed in a thread instead of on the event loop.
 LOOP_BYTES_MAX = 256 * 1024
+# A search does not yield after reading a batch of up to this size, because the yield would cost more than the read.
+SMALL_BATCH_BYTES_MAX = 16 * 1024
 
 
 class _Context(Protocol):
@@ -83,15 +85,16 @@ def find(
     up_to: int,
     blocking: Blocking,
     decompressed_max: int = compression.DECOMPRESSED_BYTES_MAX,
+    check: Callable[[], object] = lambda: None,
 ) -> Search:
     """Find the first record below offset `up_to` whose timestamp is at or after `timestamp`.
 
     If `timestamp` is None, find the first record with the largest timestamp. Raises KafkaError if the log cannot be
-    read.
+    read. `check` is called at the start and after each pause, and ends the search if it raises KafkaError.
     """
     while True:
         start, segments = log.start, log.segments[:]
-        is_unchanged = partial(_is_unchanged, log, start, log.truncations, segments)
+        is_unchanged = partial(_is_unchanged, check, log, start, log.truncations, segments)
         searched, below = segments[count_below(segments, start) :], min(up_to, log.readable)
         if timestamp is None:
             search = _newest(log, searched, below, decompressed_max, blocking)
@@ -103,7 +106,7 @@ def find(
             raise log.damaged(error) from error
         except OSError as error:
             raise log.unreadable(error) from error
-        if is_unchanged():
+        if found is not None or is_unchanged():
             # Raise the result's offset to the log start offset if necessary. The record with the largest timestamp may
             # already be deleted while its batch is still on disk.
             return (start, *found[1:]) if found is not None and found[0] < start else found
@@ -120,7 +123,10 @@ def ends_before(log: SearchedLog, timestamp: int) -> bool:
     return True
 
 
-def _is_unchanged(log: SearchedLog, start: int, truncations: int, segments: list[Segment]) -> bool:
+def _is_unchanged(
+    check: Callable[[], object], log: SearchedLog, start: int, truncations: int, segments: list[Segment]
+) -> bool:
+    check()
     return start == log.start and truncations == log.truncations and segments == log.segments[: len(segments)]
 
 
@@ -261,7 +267,8 @@ def _opened(
             if error.code != ErrorCode.MESSAGE_TOO_LARGE:
                 raise
         else:
-            yield len(opened[1]) // ITEM_BYTES
+            if len(opened[1]) > SMALL_BATCH_BYTES_MAX:
+                yield len(opened[1]) // ITEM_BYTES
             return opened
     return (yield from blocking(partial(_open, file, header, bytes_max, wait=True)))
 
@@ -283,14 +290,10 @@ def _first_record(
     """Return (offset delta, timestamp delta) of the first record whose deltas reach `offset_min` and `time_min`."""
     position = 0
     for done in range(0, count, RECORDS_PER_STEP):
-        some = min(RECORDS_PER_STEP, count - done)
-        if time_min is not None and time_min > 0:
-            after, newest = walk_records(records, position, some, time_min - 1)
-            if newest < time_min:
-                position = after
-                yield some // 10
-                continue
-        for _ in range(some):
+        some, skipped = min(RECORDS_PER_STEP, count - done), 0
+        if time_min is not None:
+            position, skipped = skip_older(records, position, some, time_min)
+        for _ in range(some - skipped):
             length, fields = length_at(records, position)
             time, at = read_varint(records, fields + 1)
             if (time_min is None or time >= time_min) and (
@@ -298,7 +301,7 @@ def _first_record(
             ) >= offset_min:
                 return offset, time
             position = fields + length
-        yield some // 2
+        yield skipped // 10 + (some - skipped) // 2
     return None
 
 
