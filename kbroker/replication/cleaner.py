@@ -3,6 +3,9 @@
 As in Kafka, the log with the highest dirty ratio goes first, and a log that has exceeded `max.compaction.lag.ms` is
 compacted whatever its ratio. A *round* is one compaction of one log. The algorithm is in `storage.compaction`, which is
 imported with the first round, because a broker without compacted topics never needs it.
+
+The end of a round starts a search for the next log. The round's process waits for that search, and then either compacts
+the log that was found, or ends.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ import errno
 from collections.abc import Callable
 from functools import partial
 from heapq import nlargest
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol, cast
 
 from kbroker import cooperative
 from kbroker.config import Settings
@@ -29,6 +32,7 @@ from kbroker.storage.segments.segment import count_below
 
 if TYPE_CHECKING:
     from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job
+    from kbroker.storage.compaction.process import ProcessRound
     from kbroker.storage.compaction.thread import Round
     from kbroker.storage.segments.segment import Segment
 
@@ -119,6 +123,8 @@ class Cleaner:
         self._wants_recheck = False
         self._choosing = self._choose_again = False
         self._rounds: dict[Partition, _Cleaning] = {}
+        # Finished rounds whose processes wait for the result of the running search for dirty logs.
+        self._idle: list[ProcessRound] = []
         # Partitions whose last compaction failed or made no progress. They are skipped until the next regular check.
         self._skipped_until_next_check: set[Partition] = set()
         # Partitions that are not compacted again, because they are damaged or caused an internal error.
@@ -148,6 +154,13 @@ class Cleaner:
         for cleaning in list(self._rounds.values()):
             cleaning.stop()
         self._rounds.clear()
+        self._end_idle_processes()
+
+    def _end_idle_processes(self) -> None:
+        while self._idle:
+            finished = self._idle.pop()
+            finished.stop()
+            self._threads.run(finished.close, lambda _, error: self._directory.queue.report(error))
 
     def _schedule_checks(self) -> None:
         self._backoff_ms = self._settings.log_cleaner_backoff_ms
@@ -180,6 +193,7 @@ class Cleaner:
                     yield from self._start_dirtiest()
         finally:
             self._choosing = False
+            self._end_idle_processes()
         wanted, self._wants_recheck = self._wants_recheck and self._waits_for_checkpoint, False
         if wanted and not self._recheck_is_due:
             self._recheck_is_due = True
@@ -205,6 +219,8 @@ class Cleaner:
             # Check the log again, because it may have changed while this job yielded.
             if (found := self._due_part(partition, now_ms)) is not None:
                 self._start_round(found, now_ms)
+            else:
+                self._choose_again = True  # so that another log gets the free thread
 
     def _due_part(self, partition: Partition, now_ms: int) -> DirtyLog | None:
         log = partition.log
@@ -299,7 +315,7 @@ class Cleaner:
         if self._in_process:
             from kbroker.storage.compaction.process import ProcessRound
 
-            return ProcessRound(job, per_second)
+            return ProcessRound(job, per_second, after=self._idle.pop() if self._idle else None)
         from kbroker.storage.compaction.thread import ThreadRound
 
         return ThreadRound(self._directory.disk, job, per_second, self._clock.monotonic)
@@ -310,8 +326,10 @@ class Cleaner:
         `end` is the offset up to which the log is clean, or None if the compaction did not complete.
         """
         partition = cleaning.partition
-        if self._rounds.get(partition) is not cleaning:
-            return  # the cleaner has been stopped
+        if end is not None and self._in_process:
+            self._idle.append(cast("ProcessRound", cleaning.round))
+        if self._rounds.get(partition) is not cleaning:  # the cleaner has been stopped
+            return self._end_idle_processes()
         del self._rounds[partition]
         if end is None or end <= cleaning.job.first_dirty:
             self._skipped_until_next_check.add(partition)
@@ -370,7 +388,7 @@ class _Cleaning:
     ) -> None:
         self.partition = partition
         self.job = job
-        self._round = round_
+        self.round = round_
         self._directory = directory
         self._threads = threads
         self._clock = clock
@@ -407,7 +425,7 @@ class _Cleaning:
 
     def stop(self) -> None:
         """Stop the compaction after its current step."""
-        self._round.stop()
+        self.round.stop()
 
     def _compact(self) -> Steps[None]:
         from kbroker.storage.compaction.cleaner import Cleaned
@@ -446,7 +464,7 @@ class _Cleaning:
 
         pacer, disk = self._directory.pacer, self._directory.disk
         while True:
-            outcome: Outcome = yield in_thread(self._threads, self._round.next)
+            outcome: Outcome = yield in_thread(self._threads, self.round.next)
             if not isinstance(outcome, Written):
                 return outcome
             yield from pacer.bulk_step(in_thread(self._threads, disk.sync_path, outcome.path))
@@ -472,7 +490,7 @@ class _Cleaning:
     def _ended(self, error: BaseException | None) -> None:
         if self._end is not None:
             return self._round_ended(self, self._end, None)
-        self._round.stop()
+        self.round.stop()
         self._threads.run(
             self._remove_files, lambda _, failed: self._round_ended(self, None, error or failed)
         )
@@ -481,7 +499,7 @@ class _Cleaning:
         """Remove the temporary files of a compaction that failed or was stopped. Runs in a thread."""
         from kbroker.storage.compaction.cleaner import remove_cleaned
 
-        self._round.close()
+        self.round.close()
         remove_cleaned(self._directory.disk, self.partition.log.folder)
 
 

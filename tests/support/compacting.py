@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
+from unittest.mock import patch
 
 from kbroker.model import STORED_BATCH_BYTES_MAX
 from kbroker.protocol.records import Record, RecordBatch, decode_records, split_batches
@@ -36,6 +40,20 @@ def job(log: PartitionLog, *, first_dirty: int = 0, last: int = -1, **changes: A
         "decompressed_max": STORED_BATCH_BYTES_MAX,
     }
     return Job(**{**values, **changes})
+
+
+@contextmanager
+def recording_processes() -> Iterator[list[subprocess.Popen[bytes]]]:
+    """Provide a list of the processes that are started within the block."""
+    started: list[subprocess.Popen[bytes]] = []
+    popen = subprocess.Popen
+
+    def start(*arguments: Any, **options: Any) -> subprocess.Popen[bytes]:
+        started.append(popen(*arguments, **options))
+        return started[-1]
+
+    with patch.object(subprocess, "Popen", start):
+        yield started
 
 
 def no_pace(count: int) -> None:

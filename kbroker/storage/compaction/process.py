@@ -1,9 +1,11 @@
-"""Runs a round of compaction in a separate, low-priority process, so that it does not take the GIL from the event loop.
+"""Runs rounds of compaction in a separate, low-priority process, so that they do not take the GIL from the event loop.
 
-The broker sends the job to the process's stdin as one line of JSON, and reads each outcome from its stdout as another
-line. After a `Written` outcome, the process waits for a byte on stdin. The broker keeps stdin open during the round, so
-the process exits when the broker does, whatever the reason.
+The broker sends a job to the process's stdin as one line of JSON, and reads each outcome from its stdout as another
+line. After a `Written` outcome, the process waits for an empty line on stdin. After a completed round, it waits for the
+next job, because starting a process costs several times more than compacting a small log. The broker ends the process
+after a round that failed or needed much memory, because Python does not reliably return freed memory to the system.
 
+The broker keeps stdin open while it needs the process, so the process exits when the broker does, whatever the reason.
 Before the process notices the closed stdin, it could still create a file in a folder that a restarted broker has
 already opened. On Linux, the kernel therefore kills the process as the broker exits.
 """
@@ -13,12 +15,14 @@ from __future__ import annotations
 import fcntl
 import gc
 import os
+import resource
 import signal
 import subprocess
 import sys
 import threading
 import time
 from contextlib import ExitStack, suppress
+from queue import SimpleQueue
 from typing import NoReturn
 
 import msgspec
@@ -39,10 +43,12 @@ from kbroker.storage.files.ownership import kept_by_root
 
 # Added to the compaction process's niceness, so that the broker, which serves clients, has priority.
 NICENESS = 5
+# A process whose peak memory has grown by more than this since its start runs no further round.
+GROWTH_BYTES_MAX = 16 << 20
 
 
 class Task(msgspec.Struct, frozen=True):
-    """The input of the compaction process."""
+    """The compaction process's input for one round."""
 
     job: Job
     per_second: float  # rate limit in bytes per second
@@ -56,47 +62,48 @@ class Failed(msgspec.Struct, frozen=True, tag="failed"):
     uncleanable: bool
 
 
-_RESPONSE_DECODER = msgspec.json.Decoder(Written | Cleaned | Finished | Failed)
+class Completed(msgspec.Struct, frozen=True, tag="completed"):
+    """The end of a round that did not fail."""
+
+    finished: Finished
+    growth_bytes: int  # of the process's peak memory, in all of its rounds
+
+
+_Response = Written | Cleaned | Completed | Failed
+_RESPONSE_DECODER = msgspec.json.Decoder(_Response)
 
 
 class ProcessRound:
-    """The broker's handle on a round of compaction that runs in another process."""
+    """The broker's handle on a round of compaction that runs in another process.
 
-    def __init__(self, job: Job, per_second: float) -> None:
-        self._task = msgspec.json.encode(Task(job, per_second)) + b"\n"
-        self._process: subprocess.Popen[bytes] | None = None
-        self._open_until_reaped = ExitStack()
-        self._stopped = False
-        self._is_paused = False
+    The process may outlive the round. So either call `close`, or pass the finished round as `after` to a new round, which
+    takes the process over.
+    """
+
+    def __init__(self, job: Job, per_second: float, after: ProcessRound | None = None) -> None:
+        self._input = msgspec.json.encode(Task(job, per_second)) + b"\n"  # what the process waits for
+        self._process: _Process | None = None
+        if after is not None:
+            self._process, after._process = after._process, None
+        self._has_begun = self._stopped = False
 
     def next(self) -> Outcome:
         if self._stopped:
             raise Stopped
-        process = self._process
-        if process is None:
-            process = self._process = self._start()
-        assert process.stdout is not None
-        if self._is_paused and process.stdin is not None:
-            # Let the paused process continue. Ignore a broken pipe, because the read below detects that the process has
-            # exited.
-            with suppress(BrokenPipeError):
-                os.write(process.stdin.fileno(), b"\n")
-        line = process.stdout.readline()
-        if not line:
-            status = self._reap(process)
-            if self._stopped:
-                raise Stopped
-            raise OSError(f"the compaction process exited with status {status}")
-        response = _RESPONSE_DECODER.decode(line)
-        self._is_paused = isinstance(response, Written)
+        process = self._process if self._has_begun else self._begin()
+        assert process is not None
+        response = process.exchange(self._input)
+        self._input = b"\n" if isinstance(response, Written) else b""
         if isinstance(response, Written | Cleaned):
             return response
-        self._reap(process)
-        if isinstance(response, Finished):
-            return response
-        if response.uncleanable:
-            raise Uncleanable(response.why)
-        raise OSError(response.errno, response.why)
+        if isinstance(response, Completed):
+            if response.growth_bytes > GROWTH_BYTES_MAX:
+                process.reap()
+            return response.finished
+        status = process.reap()
+        if response is None:
+            raise Stopped if self._stopped else OSError(f"the compaction process exited with status {status}")
+        raise Uncleanable(response.why) if response.uncleanable else OSError(response.errno, response.why)
 
     def stop(self) -> None:
         self._stopped = True
@@ -107,45 +114,71 @@ class ProcessRound:
     def close(self) -> None:
         self.stop()
         if self._process is not None:
-            self._reap(self._process)
+            self._process.reap()
 
-    def _start(self) -> subprocess.Popen[bytes]:
-        theirs, ours = os.pipe()
-        self._open_until_reaped.callback(os.close, ours)
-        try:
-            process = subprocess.Popen(
-                command(),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                pass_fds=[theirs],
-                start_new_session=True,  # so that Ctrl-C reaches only the broker
-            )
-            _kill_when_closed(theirs, process.pid)
-        except OSError:
-            self._open_until_reaped.close()
-            raise
-        finally:
-            os.close(theirs)
-        assert process.stdin is not None
-        try:
-            process.stdin.write(self._task)
-            process.stdin.flush()
-        except BrokenPipeError:
-            pass  # the process has exited, which `next` detects when it reads stdout
+    def _begin(self) -> _Process:
+        """Return the previous round's process if it still runs, or else a new process."""
+        self._has_begun = True
+        process = self._process
+        if process is None or not process.is_running:
+            if process is not None:
+                process.reap()
+            process = self._process = _Process()
+        # `stop` runs in another thread, and may have missed the new process.
         if self._stopped:
             process.kill()
         return process
 
-    def _reap(self, process: subprocess.Popen[bytes]) -> int:
-        assert process.stdin is not None
-        assert process.stdout is not None
-        process.stdout.close()
-        try:
-            process.stdin.close()
-        except BrokenPipeError:
-            pass
+
+class _Process:
+    """A compaction process and its pipes. Only `kill` may be called on the event loop, because the rest blocks."""
+
+    def __init__(self) -> None:
+        theirs, ours = os.pipe()
+        with ExitStack() as stack:
+            stack.callback(os.close, ours)
+            try:
+                self._popen = subprocess.Popen(
+                    command(),
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    pass_fds=[theirs],
+                    start_new_session=True,  # so that Ctrl-C reaches only the broker
+                )
+                _kill_when_closed(theirs, self._popen.pid)
+            finally:
+                os.close(theirs)
+            self._open_until_reaped = stack.pop_all()
+        self._is_killed = False
+
+    @property
+    def is_running(self) -> bool:
+        return not self._is_killed and self._popen.poll() is None
+
+    def exchange(self, line: bytes) -> _Response | None:
+        """Send `line`, which may be empty, and return the next response. Return None if the process has exited."""
+        stdin, stdout = self._popen.stdin, self._popen.stdout
+        assert stdin is not None
+        assert stdout is not None
+        with suppress(BrokenPipeError):  # the process has exited, which the read below detects
+            stdin.write(line)
+            stdin.flush()
+        response = stdout.readline()
+        return _RESPONSE_DECODER.decode(response) if response.endswith(b"\n") else None
+
+    def kill(self) -> None:
+        self._is_killed = True
+        self._popen.kill()
+
+    def reap(self) -> int:
+        """Close the pipes, which ends the process, and return its exit status. This method is idempotent."""
+        assert self._popen.stdin is not None
+        assert self._popen.stdout is not None
+        self._popen.stdout.close()
+        with suppress(BrokenPipeError):
+            self._popen.stdin.close()
         with self._open_until_reaped:
-            return process.wait()
+            return self._popen.wait()
 
 
 def _kill_when_closed(read_fd: int, pid: int) -> None:
@@ -175,54 +208,61 @@ def command() -> list[str]:
     ]
 
 
-def main() -> None:
-    """Run the process: read the task, write the outcomes."""
+def main() -> NoReturn:
+    """Run the process: read each task, and write its outcomes."""
     os.nice(NICENESS)
     # Disable the garbage collector. Compaction creates no reference cycles, so it would scan millions of keys for
     # nothing.
     gc.disable()
-    task = msgspec.json.decode(_read_line(), type=Task)
-    go_on = threading.Semaphore(0)
-    threading.Thread(target=_end_with_the_broker, args=[go_on], daemon=True).start()
+    lines: SimpleQueue[bytes] = SimpleQueue()
+    threading.Thread(target=_read_until_closed, args=[lines], daemon=True).start()
+    initial_bytes = _peak_memory_bytes()
+    while True:
+        try:
+            finished = _run(msgspec.json.decode(lines.get(), type=Task), lines)
+        except Uncleanable as error:
+            _write_response(Failed(str(error), 0, True))
+        except OSError as error:
+            _write_response(Failed(error.strerror or str(error), error.errno or 0, False))
+        else:
+            _write_response(Completed(finished, _peak_memory_bytes() - initial_bytes))
+
+
+def _run(task: Task, lines: SimpleQueue[bytes]) -> Finished:
     pacer = Pacer(task.per_second, time.monotonic, time.sleep)
-    try:
-        disk = RealDisk(ownership=kept_by_root(task.job.folder))
-        for outcome in clean(disk, task.job, pacer.count_bytes):
-            _write_response(outcome)
-            if isinstance(outcome, Written):
-                go_on.acquire()
-    except Uncleanable as error:
-        _write_response(Failed(str(error), 0, True))
-    except OSError as error:
-        _write_response(Failed(error.strerror or str(error), error.errno or 0, False))
+    outcomes = clean(RealDisk(ownership=kept_by_root(task.job.folder)), task.job, pacer.count_bytes)
+    while not isinstance(outcome := next(outcomes), Finished):
+        _write_response(outcome)
+        if isinstance(outcome, Written):
+            lines.get()
+    return outcome
 
 
-def _read_line() -> bytes:
-    """Read a line from stdin without buffering.
-
-    A thread that is blocked in a buffered read holds the buffer's lock, which would prevent the process from exiting.
-    """
-    line = bytearray()
-    while not line.endswith(b"\n"):
-        part = os.read(0, 1 << 16)
-        if not part:
-            sys.exit("the broker is gone")
-        line += part
-    return bytes(line)
+def _peak_memory_bytes() -> int:
+    """Return the largest resident size that this process has had."""
+    # On Linux, `ru_maxrss` starts at the broker's size, so it would hide any growth below that size.
+    with suppress(OSError, IndexError):
+        return int(RealDisk().read("/proc/self/status").split(b"VmHWM:")[1].split()[0]) * 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
 
 
-def _write_response(response: Outcome | Failed) -> None:
+def _write_response(response: _Response) -> None:
     try:
         sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
         sys.stdout.buffer.flush()
     except BrokenPipeError:
-        # Exit, because the broker is gone. `_end_with_the_broker` has not noticed that yet.
+        # Exit, because the broker is gone. `_read_until_closed` has not noticed that yet.
         os._exit(0)
 
 
-def _end_with_the_broker(go_on: threading.Semaphore) -> NoReturn:
-    while os.read(0, 1):
-        go_on.release()
+def _read_until_closed(lines: SimpleQueue[bytes]) -> NoReturn:
+    # A blocked read of `sys.stdin` would hold a lock that Python needs when an error ends the main thread.
+    line = bytearray()
+    while part := os.read(0, 1 << 16):
+        line += part
+        if line.endswith(b"\n"):  # the broker sends the next line only after a response
+            lines.put(bytes(line))
+            line.clear()
     # Exit at once, even if the main thread is in the middle of a write. The broker's next startup removes the
     # unfinished files.
     os._exit(0)

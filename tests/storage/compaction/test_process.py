@@ -13,11 +13,11 @@ import pytest
 
 from kbroker.protocol.records import RecordBatch, build_batch, record
 from kbroker.storage.compaction.cleaner import Cleaned, Finished, Job, Stopped, Uncleanable, Written
-from kbroker.storage.compaction.process import ProcessRound, Task, command
+from kbroker.storage.compaction.process import GROWTH_BYTES_MAX, ProcessRound, Task, command
 from kbroker.storage.compaction.thread import Pacer, ThreadRound
 from kbroker.storage.files.disk import RealDisk
 from kbroker.storage.log import PartitionLog
-from tests.support.compacting import job, records
+from tests.support.compacting import job, recording_processes, records
 from tests.support.storage import TOPIC_ID, TP, Broker, config
 
 CONFIG = config(cleanup_policy=("compact",), segment_bytes=600, file_delete_delay_ms=0)
@@ -30,6 +30,12 @@ def broker(tmp_path: Path) -> Broker:
     made = Broker(RealDisk(), str(tmp_path / "data"))
     made.directory.open(0, "cluster")
     return made
+
+
+@pytest.fixture
+def processes():
+    with recording_processes() as started:
+        yield started
 
 
 def filled(broker: Broker) -> PartitionLog:
@@ -50,6 +56,7 @@ def test_a_process_makes_the_same_segments_as_a_thread(broker):
 
     process = ProcessRound(asked, FAST)
     outcomes = [process.next(), process.next()]
+    process.close()
 
     assert expected == outcomes
     assert [Cleaned, Finished] == [type(outcome) for outcome in outcomes]
@@ -70,6 +77,7 @@ def test_a_process_reports_each_megabyte_also_of_an_unchanged_beginning(broker):
     process = ProcessRound(job(log), FAST)
 
     outcomes = [process.next() for _ in range(4)]
+    process.close()
 
     assert [Written, Written, Cleaned, Finished] == [type(outcome) for outcome in outcomes]
     old = broker.disk.read(log.segments[0].paths[0])
@@ -77,7 +85,67 @@ def test_a_process_reports_each_megabyte_also_of_an_unchanged_beginning(broker):
     assert old[: 4 * size] + old[5 * size :] == broker.disk.read(outcomes[0].path)
 
 
-def test_the_process_reports_a_damaged_log_as_uncleanable(broker):
+def finished(round_: ProcessRound) -> ProcessRound:
+    while not isinstance(round_.next(), Finished):
+        pass
+    return round_
+
+
+def test_a_round_takes_over_the_process_of_a_finished_round(broker, processes):
+    # These producers make the task too large for one read from a pipe.
+    asked = job(filled(broker), producers=dict.fromkeys(range(10_000), (0, 0)))
+    first = ProcessRound(asked, FAST)
+    expected = [first.next(), first.next()]
+
+    second = ProcessRound(asked, FAST, after=first)
+    first.close()
+
+    assert expected == [second.next(), second.next()]
+    assert [None] == [each.poll() for each in processes]
+    if sys.platform == "linux":  # an open file would keep the space of a deleted log
+        opened = [os.readlink(each) for each in Path(f"/proc/{processes[0].pid}/fd").iterdir()]
+        assert [] == [path for path in opened if path.startswith(asked.folder)]
+    second.close()
+    assert [-signal.SIGKILL] == [each.returncode for each in processes]
+
+
+def test_a_round_does_not_take_over_a_process_that_is_being_killed(broker, processes, monkeypatch):
+    asked = job(filled(broker))
+    first = finished(ProcessRound(asked, FAST))
+    monkeypatch.setattr(processes[0], "kill", lambda: None)  # the signal has not arrived yet
+    first.stop()
+
+    finished(ProcessRound(asked, FAST, after=first)).close()
+
+    assert [0, -signal.SIGKILL] == [each.returncode for each in processes]
+
+
+@pytest.mark.slow
+def test_a_process_ends_after_a_round_that_needed_much_memory(broker, processes):
+    log = broker.directory.log(TP, TOPIC_ID, CONFIG)
+    keys = GROWTH_BYTES_MAX // 100
+    for first in range(0, keys, 5000):
+        of = [record(b"", key=b"%032d" % number) for number in range(first, first + 5000)]
+        log.append(RecordBatch(memoryview(bytearray(build_batch(of)))), 0)
+    broker.settle()
+
+    large = finished(ProcessRound(job(log, buffer_bytes=1 << 30), FAST))
+    assert [0] == [each.returncode for each in processes]
+    small = finished(ProcessRound(job(log, last=1), FAST, after=large))
+
+    assert [0, None] == [each.poll() for each in processes]
+    small.close()
+
+
+def test_an_internal_error_ends_the_process_with_status_1():
+    with subprocess.Popen(command(), stdin=subprocess.PIPE, stderr=subprocess.DEVNULL) as running:
+        running.stdin.write(b"{}\n")
+        running.stdin.flush()
+
+        assert 1 == running.wait(ENDS_S_MAX)
+
+
+def test_the_process_reports_a_damaged_log_as_uncleanable(broker, processes):
     log = filled(broker)
     path = Path(log.segments[0].paths[0])
     raw = bytearray(path.read_bytes())
@@ -86,6 +154,7 @@ def test_the_process_reports_a_damaged_log_as_uncleanable(broker):
 
     with pytest.raises(Uncleanable, match="CRC"):
         ProcessRound(job(log), FAST).next()
+    assert [0] == [each.returncode for each in processes]
 
 
 def test_an_os_error_in_the_process_keeps_its_errno(broker):
@@ -97,36 +166,44 @@ def test_an_os_error_in_the_process_keeps_its_errno(broker):
         ProcessRound(asked, FAST).next()
 
 
-def test_a_killed_process_raises_os_error(broker):
+def test_a_killed_process_raises_os_error(broker, processes):
     process = ProcessRound(job(filled(broker)), 1.0)  # a byte a second: it does not end by itself
-    running = process._start()
-    process._process = running
-    os.kill(running.pid, signal.SIGKILL)
+    process._begin()
+    os.kill(processes[0].pid, signal.SIGKILL)
 
     with pytest.raises(OSError, match="exited with status -9"):
         process.next()
 
 
-def test_a_stop_ends_the_process(broker):
+def test_a_stop_ends_the_process(broker, processes):
     process = ProcessRound(job(filled(broker)), 1.0)
-    process._process = process._start()
+    process._begin()
 
     process.stop()
 
     with pytest.raises(Stopped):
         process.next()
+    assert -signal.SIGKILL == processes[0].wait(ENDS_S_MAX)
     process.close()
-    assert process._process.returncode == -signal.SIGKILL
 
 
-def test_a_stop_before_the_round_starts_no_process(broker):
+def test_a_stop_while_the_process_starts_ends_it(broker, processes, monkeypatch):
+    process = ProcessRound(job(filled(broker)), FAST)
+    monkeypatch.setattr(f"{ProcessRound.__module__}.command", lambda: process.stop() or command())
+
+    with pytest.raises(Stopped):
+        process.next()
+    assert [-signal.SIGKILL] == [each.returncode for each in processes]
+
+
+def test_a_stop_before_the_round_starts_no_process(broker, processes):
     process = ProcessRound(job(filled(broker)), FAST)
     process.stop()
 
     with pytest.raises(Stopped):
         process.next()
     process.close()
-    assert process._process is None
+    assert [] == processes
 
 
 def test_the_process_ends_with_the_broker(broker):
@@ -144,8 +221,7 @@ KILLED_BROKER = """
 import os, signal
 from kbroker.storage.compaction.process import ProcessRound
 compaction = ProcessRound(None, 1.0)
-compaction._task = b""
-running = compaction._start()
+running = compaction._begin()._popen
 running.send_signal(signal.SIGSTOP)
 print(running.pid, flush=True)
 os.kill(os.getpid(), signal.SIGKILL)
