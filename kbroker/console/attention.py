@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from kbroker.client.admin.group_kinds import Description
+from kbroker.client.admin.group_kinds import SHARE, Description
 from kbroker.client.admin.groups import list_groups
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError
@@ -30,6 +30,7 @@ from kbroker.client.progress.group_status import (
 from kbroker.client.progress.group_watch import GroupWatch
 from kbroker.client.progress.lag import Progress, lags_of
 from kbroker.client.progress.unread import Budget
+from kbroker.console.unsent_jobs import UnsentJobs
 from kbroker.errors import KafkaError
 
 CHECK_SECONDS, REUSE_SECONDS = 1.2, 30.0
@@ -66,12 +67,14 @@ class Summary(NamedTuple):
     with_losses: Named = Named()  # groups whose records were deleted unread, whether or not they are `listed`
     unchecked: Named = Named()
     silent: Sequence[int] = ()  # ids of the brokers that did not respond, whose groups are missing
+    share_groups: Sequence[str] = ()
 
 
 class Attention:
-    """One visitor's cached `Summary`, and a `GroupWatch` for each group under observation."""
+    """One visitor's cached `Summary` and `UnsentJobs`, and a `GroupWatch` for each group under observation."""
 
     def __init__(self) -> None:
+        self.unsent_jobs = UnsentJobs()
         self._summary: Summary | None = None
         self._changed_at = -math.inf
         self._checking = asyncio.Lock()
@@ -91,6 +94,7 @@ class Attention:
     def expire_summary(self) -> None:
         """Stop reusing the last summary, and also the result of a check that is in progress."""
         self._changed_at = time.monotonic()
+        self.unsent_jobs.expire()
 
     async def of_group(
         self, cluster: Cluster, described: Description, rows: Sequence[Progress]
@@ -165,7 +169,13 @@ class Attention:
             Named.of([each.described.group_id for each in marked if each.lost], found),
             Named.of(unchecked, found),
             sorted(cluster.silent),
+            [each.group_id for each in listed if each.group_type.lower() == SHARE],
         )
+
+
+def priority(group: GroupStatus) -> tuple[bool, tuple[int, ...]]:
+    """Return a key that sorts groups as the overview names them: by urgency, and the long inactive ones last."""
+    return _is_long_inactive(group), urgency(group)
 
 
 def _is_long_inactive(group: GroupStatus) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime, timedelta
 from urllib.parse import quote, urlencode
 
@@ -9,24 +10,12 @@ from kbroker.client.decoding.decoded import visible as visible
 from kbroker.text.sizes import duration_text, size_text
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_FIRST_WORDS = (
-    "a",
-    "an",
-    "cannot",
-    "invalid",
-    "it",
-    "its",
-    "no",
-    "nobody",
-    "nothing",
-    "only",
-    "reads",
-    "the",
-    "there",
-    "this",
-    "unknown",
-    "without",
-    "you",
+# The words with which messages begin.
+_FIRST_WORDS = re.compile(
+    "a|an|another|broker|cannot|checking|client|correct|data|dead|entries|entry|expected|fill|"
+    "group|invalid|it|its|line|listener|listeners|login|no|nobody|not|nothing|offset|offsets|only|"
+    "partition|processing|reading|reads|received|records|schema|sent|specify|the|"
+    "there|these|this|topic|transactional|unknown|unsupported|use|without|you"
 )
 
 
@@ -63,7 +52,7 @@ def size(size_bytes: int | None) -> str:
 
 def sentence(text: str) -> str:
     """Turn a client message into a sentence. Only known first words are capitalized, since others may be topic names."""
-    if text.partition(" ")[0] in _FIRST_WORDS:
+    if _FIRST_WORDS.fullmatch(text.partition(" ")[0]):
         text = text[0].upper() + text[1:]
     return text if text.endswith((".", "?")) else f"{text}."
 

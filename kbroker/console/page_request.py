@@ -88,7 +88,7 @@ class PageRequest:
                 return int(text)
         except ValueError:
             pass
-        raise ClientError(f"{field} must be a whole number from {least} to {most:,}, not {text!r}")
+        raise ClientError(f"the field {field} must be a whole number from {least} to {most:,}, not {text!r}")
 
     def rows(self, items: list[Any], parameter: str = "page") -> Rows:
         """Return one page of `items`. The query parameter named `parameter` holds the page number."""

@@ -135,7 +135,8 @@ def record_in(fields: Mapping[str, str], now_ms: int) -> Record:
             raise ClientError(
                 f"the header {line!r} is not NAME=VALUE. Enter one header per line, as in source=web"
             )
-        headers.append((name.strip(), text.encode()))
+        # Spaces around the sign, as in `trace = abc`, are layout. Otherwise the value is exact, so that editing keeps it.
+        headers.append((name.strip(), (text.lstrip() if name[-1:].isspace() else text).encode()))
     is_tombstone = fields.get("value_as") == "null"
     if is_tombstone and fields.get("value"):
         raise ClientError(

@@ -55,3 +55,8 @@ def test_a_topic_leads_to_its_clients_whose_table_fits_900_pixels(page, peer, to
         expect(page.locator("tbody td:nth-child(5) a")).to_have_text([topic, HOSTILE])
         expect(page.locator("tbody tr:visible")).to_have_count(1)
         assert page.locator(".scroll").evaluate("e => e.scrollWidth <= e.clientWidth")
+        expect(page.get_by_text("In/s is the bytes per second")).to_be_visible()
+
+        page.set_viewport_size({"width": 360, "height": 800})
+        label = page.locator("td[data-label='In/s']").evaluate("e => getComputedStyle(e, '::before').content")
+        assert label.startswith('"In/s"')

@@ -99,7 +99,7 @@ def test_an_acl_that_would_never_apply_is_refused(acl, words, cure):
 def test_a_denial_says_what_was_denied_and_how_to_allow_it(cli, acl):
     denied = cli("produce", "closed", *ANNE, stdin=b"a\n", code=1).err
 
-    assert "you are not authorized to use or create the topic 'closed'" in denied
+    assert "you are not authorized to access the topic 'closed'" in denied
     assert "kbroker acl allow User:anne describe --cluster" in cli("user", "list", *ANNE, code=1).err
 
 

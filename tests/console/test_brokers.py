@@ -64,6 +64,8 @@ def test_the_banner_links_to_a_broker_that_is_down_whose_page_lists_its_offline_
 
     assert "docs/" not in overview.text
     assert page.index("single-") < page.index("copied-0")
+    assert re.search(r"refused by single-\d\. See the unhealthy partitions", overview.text)
+    assert re.search(r"single-\d offline no leader", page)
 
 
 def test_the_overview_names_a_lost_partition_and_both_ways_to_bring_it_back(tmp_path):

@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.monitoring.rates import LeaderLog, Sample
 from kbroker.console import record_display
-from kbroker.console.display import address, duration, moment
+from kbroker.console.display import address, duration, moment, sentence
 from kbroker.console.record_display import SHOWN_BYTES_MAX
+from kbroker.console.record_form import record_in
 from kbroker.console.trends import WINDOW_SECONDS, TopicRates, TotalRate, Trend
 from kbroker.protocol.record import Record
 
@@ -160,3 +161,21 @@ def test_a_topics_rate_outlasts_a_quick_reload_and_a_page_of_other_topics_but_no
 
     assert [None, None, 5, 5] == [rate(0, "a", 0), rate(1, "b", 0), rate(2, "a", 10), rate(2.1, "a", 99)]
     assert None is rate(100, "a", 500)
+
+
+@pytest.mark.parametrize(
+    "message, expected",
+    [
+        ("group a has members", "Group a has members."),
+        ("fill in either a position or a number", "Fill in either a position or a number."),
+        ("groups-log has no offset 3", "groups-log has no offset 3."),
+    ],
+)
+def test_a_message_is_capitalized_unless_it_begins_with_a_name(message, expected):
+    assert expected == sentence(message)
+
+
+def test_spaces_around_the_sign_of_a_header_line_are_not_part_of_the_value():
+    record = record_in({"headers": "trace = abc\nexact= a = b "}, 0)
+
+    assert (("trace", b"abc"), ("exact", b" a = b ")) == record.headers

@@ -91,7 +91,7 @@ def test_the_overview_lists_the_most_urgent_groups_then_abandoned_ones_and_reuse
         return re.findall(r'href="/groups/([^"]*)"', response.body.decode())
 
     assert ["blocked", "slow", "crashed", "abandoned"] == groups_in(page)
-    assert ["blocked", "slow", "abandoned", "crashed"] == groups_in(behind)
+    assert ["blocked", "slow", "crashed", "abandoned"] == groups_in(behind)
     for words in (
         "Overview Healthy",
         "orders-0 at offset 2",

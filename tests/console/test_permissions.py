@@ -12,6 +12,7 @@ from kbroker.console.app import PAGES
 from kbroker.testing import Broker
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, deny, set_acls
 from tests.support.console import Visitor, console, hidden_fields
+from tests.support.failed_jobs import FailedJobs
 from tests.support.peers import free_ports
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_groups import assignment, commit, committed, join
@@ -39,14 +40,19 @@ class Secured:
 
 
 @pytest.fixture(scope="module")
-def secured():
+def audit_log(tmp_path_factory):
+    return tmp_path_factory.mktemp("audit") / "audit.log"
+
+
+@pytest.fixture(scope="module")
+def secured(audit_log):
     [port] = free_ports(1)
     options = {
         "listeners": f"PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:{port}",
         "sasl.enabled.mechanisms": "SCRAM-SHA-512",
         "super.users": "User:ANONYMOUS",
         "connection.failed.authentication.delay.ms": 0,
-        "kbroker.audit.log": "off",
+        "kbroker.audit.log": str(audit_log),
     }
     with (
         Broker(AUTHORIZER | options) as broker,
@@ -238,3 +244,29 @@ def test_a_new_login_ends_the_one_that_it_replaces_and_a_failed_one_does_not(sec
 
     anne.cookies = replaced
     assert anne.get("/topics").headers["location"].startswith("/login")
+
+
+def test_the_acls_page_proposes_no_grant_for_a_super_user(secured):
+    def proposes(**query):
+        text = anne.get("/acls", **query).text
+        return "acl allow" in text, "This user is a super user" in text, "may be a super user" in text
+
+    anne = secured.logged_in("anne", allow("DESCRIBE", "CLUSTER"))
+    assert (True, False, True) == proposes(user="ANONYMOUS")
+
+    anne = secured.logged_in("anne", allow("DESCRIBE", "CLUSTER"), allow("DESCRIBE_CONFIGS", "CLUSTER"))
+
+    assert (False, True, False) == proposes(user="ANONYMOUS")
+    assert (True, False, False) == proposes(user="leaver")
+    assert (False, False, False) == proposes(user="anne", q="hides her ACLs")
+
+
+def test_the_overview_names_a_share_group_whose_dead_letters_the_user_may_not_read(secured):
+    with FailedJobs(secured.broker, "jobs") as queue:
+        queue.fail(b"a")
+        anne = secured.logged_in("anne", allow("DESCRIBE", "GROUP", "jobs"), allow("DESCRIBE", "TOPIC", "*"))
+
+        text = anne.get("/").text
+
+    assert "The dead letters of 1 share group have not been checked: jobs" in text
+    assert "none needs attention" not in text

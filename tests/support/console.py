@@ -36,6 +36,7 @@ PATIENT = {
     "console.pages.groups:LAGS_SECONDS": 30,
     "console.pages.groups:ALL_LAGS_SECONDS": 30,
     "console.pages.groups:HOLDS_SECONDS": 20,
+    "console.unsent_jobs:WAIT_SECONDS": 20,
 }
 _WITH_LIMITS = """
 from importlib import import_module

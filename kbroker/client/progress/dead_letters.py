@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from kbroker.client.cluster import Cluster
 from kbroker.client.consuming.log_reader import LogReader
 from kbroker.client.decoding.records import RecordDecoder
 from kbroker.client.errors import raise_error
+from kbroker.client.routing import ANY_BROKER
 from kbroker.client.search.browsing import Browser, Entry
+from kbroker.client.tasks import in_portions
+from kbroker.errors import KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol import dead_letter_headers as names
 from kbroker.protocol.messages.own import (
@@ -100,6 +103,21 @@ async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
         return None
     waiting = {(each.topic, each.partition): each for response in responses for each in response.waiting}
     return DeadLetters(max(each.topic for each in responses), dict(sorted(waiting.items())))
+
+
+async def letter_topics_of(cluster: Cluster, groups: Sequence[str]) -> dict[str, str]:
+    """Return each group's dead-letter topic, or "" if it has none that the user may describe. Omits a refused group."""
+
+    async def ask(group: str) -> str | None:
+        try:
+            response = await cluster.send_if_offered(DescribeDeadLettersRequest(group_id=group), ANY_BROKER)
+            raise_error(response := response or DescribeDeadLettersResponse())
+        except KafkaError:
+            return None
+        return str(response.topic)
+
+    topics = await in_portions(ask, groups)
+    return {group: topic for group, topic in zip(groups, topics, strict=True) if topic is not None}
 
 
 async def newest_letters(

@@ -100,6 +100,7 @@ class PartitionStatus(NamedTuple):
     has_consumer: bool = (
         False  # whether a member reads the partition and commits offsets, unlike in a share group
     )
+    first: Unread | None = None  # the log's first record, if it was fetched because no offset is committed
 
     @property
     def tp(self) -> PartitionKey:
@@ -272,7 +273,8 @@ async def group_statuses_of(
     """Look up each group's oldest unread records, and return its time lag and status by group id.
 
     `watches` has the earlier observations by group id, which are needed to detect a stuck group. This observation is added
-    to them. With `keep_records`, the result includes the oldest unread records themselves, truncated.
+    to them. With `keep_records`, the result includes the oldest unread records themselves, truncated, and the
+    first records of a few assigned partitions that have no committed offset.
     """
     groups, now, now_ms = list(groups), clock(), time.time_ns() // 1_000_000
     assigned = {described.group_id: assigned_partitions(described) for described, _ in groups}
@@ -282,6 +284,8 @@ async def group_statuses_of(
         for row in rows
         if row.lag and row.committed is not None and row.end is not None
     ]
+    if keep_records:
+        wanted += _first_records(groups)
     uncommitted = {row.tp: row.end for _, rows in groups for row in rows if row.committed is None and row.end}
     folded = {row.alike for _, rows in groups for row in rows if row.alike and row.end}
     uncommitted |= {(each.topic, index): end for each in folded for index, end in each.ends.items() if end}
@@ -306,6 +310,16 @@ async def group_statuses_of(
         )
         for described, rows in groups
     }
+
+
+def _first_records(groups: Iterable[tuple[Description, Sequence[Progress]]]) -> list[Wanted]:
+    """Return the reads that show the record on which a consumer may be blocked before its first commit."""
+    return [
+        Wanted(described.group_id, False, (row.tp, 0), row.end)
+        for described, rows in groups
+        for row in rows
+        if row.committed is None and row.member and row.end and described.kind != SHARE
+    ][:EXPLAINED_MAX]
 
 
 def _split(alike: Alike, empty: Container[PartitionKey]) -> list[Alike]:
@@ -355,7 +369,8 @@ def judge(
         facts = PartitionStatus(
             row, unread, age_ms, is_recent, history, None, is_uncommitted, is_overlooked, gap, has_consumer
         )
-        partitions.append(facts._replace(status=status_of(facts, is_assigned=is_assigned)))
+        first = lookup.unread.get((row.tp, 0)) if is_uncommitted else None
+        partitions.append(facts._replace(status=status_of(facts, is_assigned=is_assigned), first=first))
     unreadable = frozenset(row.tp[0] for row in rows if row.tp[0] in lookup.unreadable)
     return _in_total(described, partitions, unreadable)
 

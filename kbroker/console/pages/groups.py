@@ -7,6 +7,7 @@ import json
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from starlette.responses import Response
@@ -19,7 +20,6 @@ from kbroker.client.monitoring.open_transactions import Hold, holds
 from kbroker.client.progress.dead_letters import (
     DeadLetters,
     Letter,
-    Original,
     dead_letters_of,
     is_resent,
     newest_letters,
@@ -32,14 +32,14 @@ from kbroker.client.progress.group_status import (
     urgency,
 )
 from kbroker.client.progress.lag import lags_of, progress_of
-from kbroker.client.resending import receipts
 from kbroker.client.resending.trust import Targets
 from kbroker.client.trash.group_losses import losses_of, resuming_words
-from kbroker.console.attention import Named
+from kbroker.console.attention import Named, priority
 from kbroker.console.failures import Missing
 from kbroker.console.page import Page
 from kbroker.console.pages.selection import decoder_of
 from kbroker.console.tables import Keys, Order
+from kbroker.console.unsent_jobs import Findings, Verdict, newest_unsent, resend_times
 from kbroker.errors import KafkaError
 from kbroker.model import PartitionKey
 from kbroker.protocol.dead_letter_headers import GROUP as GROUP_HEADER
@@ -106,6 +106,8 @@ ASKED_KEYS: Keys = {
     "time": lambda row: row.group_status and _age(row.group_status),
     "members": lambda row: len(row.described.members) if row.described else None,
 }
+# The list of the groups that are behind is sorted by this key by default.
+URGENCY_KEYS: Keys = {"urgency": lambda row: row.group_status and priority(row.group_status)}
 PARTITION_STATUS_KEYS: Keys = {
     "partition": lambda each: each.tp,
     "committed": lambda each: each.progress.committed,
@@ -118,14 +120,14 @@ PARTITION_STATUS_KEYS: Keys = {
 
 async def list_all(page: Page) -> Response:
     """List groups. Members and lag are fetched only for the visible rows, unless filtering or sorting needs them all."""
-    wanted, order = page.text("q"), Order.of(page, LISTED_KEYS | ASKED_KEYS)
+    wanted, only_behind = page.text("q"), bool(page.text("behind"))
+    order = Order.of(page, (URGENCY_KEYS if only_behind else {}) | LISTED_KEYS | ASKED_KEYS)
     listed = [GroupRow(each) for each in await list_groups(page.cluster)]
     silent = sorted(page.cluster.silent)
 
     def is_named(row: GroupRow) -> bool:
         return wanted.lower() in row.listed.group_id.lower()
 
-    only_behind = bool(page.text("behind"))
     chosen, asked = list(filter(is_named, listed)), []
     if wanted and not (await page.cluster.metadata([wanted])).topics[0].error_code:
         asked = await _asked(page, sorted(listed, key=is_named, reverse=True), ALL_LAGS_SECONDS)
@@ -150,6 +152,7 @@ async def list_all(page: Page) -> Response:
         silent=silent,
         unknown=_count_unknown(asked),
         unchecked=Named.of(list(unchecked), unchecked),
+        failures=await _failures_among(page, shown),
     )
 
 
@@ -161,8 +164,18 @@ async def of_topic(page: Page) -> Response:
     asked = await _asked(page, listed, ALL_LAGS_SECONDS, topic=page.name)
     rows = page.rows(order.sorted([row for row in asked if row.topics]))
     return page.render(
-        "topic_groups.html", topic=topic, rows=rows, order=order, silent=silent, unknown=_count_unknown(asked)
+        "topic_groups.html",
+        topic=topic,
+        rows=rows,
+        order=order,
+        silent=silent,
+        unknown=_count_unknown(asked),
+        failures=await _failures_among(page, rows.items),
     )
+
+
+async def _failures_among(page: Page, rows: Sequence[GroupRow]) -> Findings:
+    return await failures_of(page, [row.listed.group_id for row in rows if row.kind == SHARE])
 
 
 async def _asked(
@@ -205,6 +218,8 @@ async def show(page: Page) -> Response:
             ends = {each.tp: each.progress.end or 0 for each in behind}
             held = await holds(page.cluster, ends, unreadable=total.unreadable)
     behind.sort(key=lambda each: each.tp not in held)
+    uncommitted = [each for each in total.partitions if each.is_uncommitted and each.has_consumer]
+    uncommitted.sort(key=lambda each: each.first is None)
     retries, expired_locks = await _retries(page) if described.kind == SHARE else ([], [])
     return page.render(
         "group.html",
@@ -215,6 +230,8 @@ async def show(page: Page) -> Response:
         members=page.rows(list(described.members), "members"),
         behind=behind[:EXPLAINED_MAX],
         behind_count=len(behind),
+        uncommitted=uncommitted[:EXPLAINED_MAX],
+        uncommitted_count=len(uncommitted),
         held=held,
         losses=(await losses_of(page.cluster, total))[:EXPLAINED_MAX],
         resuming_words=resuming_words(total),
@@ -237,7 +254,7 @@ async def _retries(page: Page) -> Retries:
 
 async def _discards(page: Page) -> Discards | None:
     """Fetch a share group's dead letters. On an error or timeout, return what has been fetched so far."""
-    discards = None
+    discards, began = None, time.monotonic()
     with suppress(TimeoutError, KafkaError, ClientError):
         async with asyncio.timeout(LAGS_SECONDS):
             if told := await dead_letters_of(page.cluster, page.name):
@@ -254,29 +271,23 @@ async def _discards(page: Page) -> Discards | None:
                     page.cluster, page.name, filter(None, (each.original for each in found[0]))
                 )
                 discards = discards._replace(verified=list(filter(targets.confirms, found[0])))
-                sent_at = await _sent_at(page, told.topic) if found[0] else {}
+                sent_at = await resend_times(page.cluster, told.topic, page.name) if found[0] else {}
                 unsent = [each for each in found[0] if not is_resent(each.entry.record, sent_at)]
                 discards = discards._replace(resent=[each for each in found[0] if each not in unsent])
-                has_more = found[1]
-                if found[0] and has_more and not unsent:
-                    unsent, has_more = await newest_letters(
-                        page.cluster, told.topic, page.name, 1, LETTERS_SECONDS, decoder, sent_at=sent_at
-                    )
                 newest = max(unsent, key=lambda each: each.entry.record.timestamp, default=None)
-                discards = discards._replace(unsent=newest, is_checked=bool(unsent) or not has_more)
+                is_checked = bool(unsent) or not found[1]
+                if found[0] and not is_checked:
+                    newest, is_checked = await newest_unsent(page.cluster, told.topic, page.name, sent_at)
+                discards = discards._replace(unsent=newest, is_checked=is_checked)
+                verdict = Verdict(began, newest.entry.record.timestamp if newest else None, is_checked)
+                page.observed.attention.unsent_jobs.note(page.name, verdict)
     return discards
 
 
-async def _sent_at(page: Page, topic: str) -> dict[Original, int]:
-    """Return the time at which each job was last resent from a dead-letter topic, as the group's `receipts` record it."""
-    of_group = receipts.topic_of(page.name)
-    if not await receipts.count_partitions(page.cluster, of_group):
-        return {}
-    return {
-        key.original: sending.sent_timestamp
-        for key, sending in (await receipts.read(page.cluster, of_group)).committed.items()
-        if sending.letter_topic == topic and not sending.is_in_doubt
-    }
+async def failures_of(page: Page, share_groups: Sequence[str]) -> Findings:
+    """Return which of these share groups have dead letters that nobody has resent, as far as that is known."""
+    lend = partial(page.console.clusters.of, page.visitor)
+    return await page.observed.attention.unsent_jobs.of(share_groups, lend)
 
 
 async def group_of(page: Page) -> Description:

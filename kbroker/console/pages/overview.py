@@ -12,6 +12,7 @@ from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.monitoring.health import Health, moves_under_way, some
 from kbroker.client.monitoring.tier_health import borrowing, holds, stalls, tier_health
 from kbroker.console.page import Page
+from kbroker.console.pages.groups import failures_of
 from kbroker.console.tables import Keys, Order
 
 BROKER_KEYS: Keys = {
@@ -40,6 +41,7 @@ async def show(page: Page) -> Response:
     return page.render(
         "overview.html",
         groups=groups,
+        failures=await failures_of(page, groups.share_groups),
         checked_seconds_ago=time.monotonic() - groups.at,
         health=health,
         has_majority=found.quorum.has_majority,

@@ -7,7 +7,7 @@ from operator import itemgetter
 from starlette.responses import Response
 
 from kbroker.client.admin.acls import UPGRADE, applying_to, ignored, of_principal, principal_of
-from kbroker.client.admin.topic_access import readers_of, topics_among
+from kbroker.client.admin.topic_access import policies_of, readers_of, topics_among
 from kbroker.client.admin.users import describe_users
 from kbroker.console.page import Page
 from kbroker.console.tables import Keys, Order
@@ -52,9 +52,16 @@ async def acls(page: Page) -> Response:
         has_authorizer=True,
         command=page.commands.of("acl list", user or None, *options) if user or names else None,
         readers=await readers_of(page.cluster, topics_among(resources), of_all_users, principal),
+        is_super_user=await _is_super_user(page, principal) if principal and not found else False,
         hidden_count=len(found) - len(chosen),
         upgrade=UPGRADE if await ignored(page.cluster, found) else None,
     )
+
+
+async def _is_super_user(page: Page, principal: str) -> bool | None:
+    """Return whether a principal is a super user of every broker, or None if the brokers do not say."""
+    users = [each.super_users for each in (await policies_of(page.cluster))[0].values()]
+    return None if not users or None in users else all(principal in (each or ()) for each in users)
 
 
 def _plain(text: str) -> str:
