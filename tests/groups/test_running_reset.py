@@ -236,7 +236,7 @@ class Stage:
         return self.status()
 
 
-def ask(house, action, offsets, *, reset_id=1, previewed=OLD, never_written=(), settle=True):
+def ask(house, action, offsets, *, reset_id=1, previewed=OLD, never_written=(), settle=True, **fields):
     """Send a request. A partition is a topic and an index, or only an index in "t"."""
 
     def named(at):
@@ -251,6 +251,7 @@ def ask(house, action, offsets, *, reset_id=1, previewed=OLD, never_written=(), 
             for at, offset in offsets.items()
         ],
         never_written=[own.ResetTopicPartition(**named(at)) for at in never_written],
+        **fields,
     )
     response = run_now(handle_reset_running_group(house.services, house.call(0), request))
     if settle:
@@ -582,6 +583,16 @@ def test_one_passed_partition_prevents_the_whole_reset(at, settle):
 
     assert ResetState.PASSED == ask(house, ResetAction.START, {0: NEW, 1: NEW}).state
     assert {("t", at): NEW + 1, ("t", 1 - at): OLD} == house.committed("g")
+
+
+@pytest.mark.parametrize(("previewed", "kept"), [(OLD, NEW + 1), (NEW + 1, NEW)], ids=["skip", "rewind"])
+def test_a_reset_that_keeps_progress_leaves_a_partition_that_has_passed_a_skip(previewed, kept):
+    house = consumer_house(2)
+    house.commit("g", {("t", 0): OLD, ("t", 1): NEW + 1})
+
+    ask(house, ResetAction.START, {0: NEW, 1: NEW}, previewed=previewed, keeps_progress=True)
+
+    assert {("t", 0): NEW, ("t", 1): kept} == house.committed("g")
 
 
 @pytest.mark.parametrize(

@@ -92,9 +92,17 @@ async def plan_running_reset(
 
 
 async def start_running_reset(
-    cluster: Cluster, group: str, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]
+    cluster: Cluster,
+    group: str,
+    old: Mapping[PartitionKey, int],
+    new: Mapping[PartitionKey, int],
+    *,
+    keeps_progress: bool = False,
 ) -> Started:
     """Start to move a running group from the previewed offsets `old` to `new`, and return without waiting.
+
+    With `keeps_progress`, a partition in which the group passes a forward move before the write keeps the group's offset.
+    A coordinator of version 0.25 ignores that request.
 
     Raises OutdatedPreview, or another ClientError or a KafkaError, only if nothing was changed.
     """
@@ -104,7 +112,7 @@ async def start_running_reset(
     never_written, _ = await _split_uncommitted(cluster, checked)
     started = Started(group, uuid.uuid4().hex, {tp: Move(old.get(tp), new[tp]) for tp in new})
     request = _request(ResetAction.START, group, old, new)
-    request.reset_id = bytes.fromhex(started.id)
+    request.reset_id, request.keeps_progress = bytes.fromhex(started.id), keeps_progress
     request.never_written = [
         ResetTopicPartition(topic=topic, partition=index) for topic, index in never_written
     ]

@@ -39,6 +39,7 @@ class Verdict(NamedTuple):
     # The assigned partitions outside the reset that have no committed offset.
     uncommitted: list[PartitionKey]
     partitions: list[ResetPartition]
+    forward_only: frozenset[PartitionKey] = frozenset()  # the partitions that the write must not rewind
 
 
 def check(hosted: HostedGroup, request: ResetRunningGroupRequest) -> Verdict:
@@ -56,7 +57,7 @@ def check(hosted: HostedGroup, request: ResetRunningGroupRequest) -> Verdict:
         return Verdict(ResetState.UNCOMMITTED, "", uncommitted, [])
     state, partitions = ResetState.READY, []
     for each, old in zip(request.offsets, latest_offsets(hosted, tps), strict=True):
-        if each.previewed_offset <= each.offset < old:
+        if each.previewed_offset <= each.offset < old and not request.keeps_progress:
             state = ResetState.PASSED
         partitions.append(
             ResetPartition(
@@ -67,7 +68,10 @@ def check(hosted: HostedGroup, request: ResetRunningGroupRequest) -> Verdict:
                 former_holder=holder_of.get((each.topic, each.partition)),
             )
         )
-    return Verdict(state, "", uncommitted, partitions)
+    forward = [
+        (each.topic, each.partition) for each in request.offsets if each.previewed_offset <= each.offset
+    ]
+    return Verdict(state, "", uncommitted, partitions, frozenset(forward if request.keeps_progress else ()))
 
 
 def why_unsupported(group: Group, members: list[Holding]) -> str:

@@ -7,7 +7,7 @@ has fetched yet. Such a commit is reported, but never refused.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -77,6 +77,12 @@ class Outcomes:
         """Record the offsets that the write replaces, in the order of `partitions`."""
         for each, old in zip(self.partitions.values(), replaced, strict=True):
             each.old_offset = old
+
+    def keep_progress(self, tps: Iterable[PartitionKey]) -> None:
+        """Raise the new offset of these partitions to the offset that the write replaces, if that one is higher."""
+        for tp in tps:
+            each = self.partitions[tp]
+            each.offset = max(each.offset, each.old_offset)
 
     def note_fetch(self, fetcher: Fetcher, fetched: FetchedOffsets) -> None:
         """Record the new offsets that an OffsetFetch returns to the member that holds their partitions."""

@@ -60,7 +60,7 @@ class RunningReset:
         self._context = context = hosted.shard.context
         self._topics = topics = context.env.topics
         self.outcomes = Outcomes(verdict.partitions, lambda: holdings(hosted.group, topics))
-        self._never_written = verdict.uncommitted
+        self._never_written, self._forward_only = verdict.uncommitted, verdict.forward_only
         names = {topic for topic, _ in (*self.outcomes.partitions, *verdict.uncommitted)}
         self._topic_ids = {name: shape.id for name in names if (shape := topics.get(name))}
         self._names_version = topics.names_version
@@ -157,6 +157,7 @@ class RunningReset:
     def _write(self) -> None:
         partitions = self.outcomes.partitions
         self.outcomes.note_write(latest_offsets(self._hosted, list(partitions)))
+        self.outcomes.keep_progress(self._forward_only)
         self._is_submitted = True
         writes = self._commit({tp: each.offset for tp, each in partitions.items()})
         self._hand_back()
