@@ -100,7 +100,7 @@ PAGES = [
         "/topics/{name}/send",
         forwarding.send,
         Use.CHANGE,
-        replace(_COPY, derived=forwarding.DERIVED),
+        replace(_COPY, derived=forwarding.DERIVED, done_so_far=forwarding.done_so_far),
     ),
     Row("/topics/{name}/produce", producing.produce, Use.CHANGE, Purpose("produce")),
     Row("/topics/{name}/partitions", topics.partitions, Use.READ, Purpose("topic describe")),
@@ -214,15 +214,16 @@ async def _respond(page: Page, row: Row) -> Response:
     run = partial(_guarded, page, partial(_handle, page, row))
     if not (page.is_post and row.use is Use.CHANGE):
         return await run()
-    return await run_once(page, run, lambda check: _guarded(page, partial(_is_in_effect, page, check)))
+    return await run_once(page, run, partial(_is_in_effect, page))
 
 
 async def _is_in_effect(page: Page, check: Check) -> bool:
-    async with page.console.clusters.of(page.visitor) as page.cluster:
-        try:
-            return await check(page.cluster)
-        except KafkaError as error:
-            return status_of(error) != 404
+    """Run a check. If the brokers cannot tell, hold the form back, because its user can still choose "Do it again"."""
+    try:
+        async with asyncio.timeout(PAGE_SECONDS_MAX), page.console.clusters.of(page.visitor) as cluster:
+            return await check(cluster)
+    except (KafkaError, ClientError, TimeoutError) as error:
+        return status_of(error) != 404
 
 
 async def _guarded(page: Page, step: Callable[[], Awaitable[T]]) -> T | Response:
@@ -277,7 +278,7 @@ async def _admit(page: Page, use: Use) -> Response | None:
     """Read the form, and return None if the request may go to its handler."""
     if "token" in page.request.query_params:
         return login.take_token(page)
-    if use is not Use.ENTER and not (page.person or page.holder):
+    if use is not Use.ENTER and page.session is None:
         return await login.turn_away(page)
     if use is Use.CHANGE and page.console.site.read_only:
         page.console.clusters.settings.changes.require_writable("this console cannot make changes")
@@ -292,7 +293,7 @@ async def _admit(page: Page, use: Use) -> Response | None:
 async def _handle(page: Page, row: Row) -> Response:
     if row.use is Use.ENTER:
         return await row.handler(page)
-    clusters = page.console.clusters
+    clusters, page.done_so_far = page.console.clusters, row.purpose.done_so_far(page)
     lent = (
         clusters.for_change(page.visitor, page.outcome.changes) if page.is_post else clusters.of(page.visitor)
     )

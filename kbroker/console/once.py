@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from starlette.responses import HTMLResponse, Response
 
 from kbroker.console.page import Page
-from kbroker.console.submissions import FOLLOWS, Change, Check, Done, Failed, Repeat
+from kbroker.console.submissions import CONTENT, FOLLOWS, Change, Check, Done, Failed, Repeat
 from kbroker.console.visitors import Earlier, Notice
 
 # The places in base.html where a stored page says that it was submitted again. Users' text is escaped, so cannot match.
@@ -16,38 +17,32 @@ _SLOTS = {b"<!--repeat-->": "repeat.html", b"<!--restart-->": "restart.html"}
 
 
 async def run_once(
-    page: Page, run: Callable[[], Awaitable[Response]], check: Callable[[Check], Awaitable[bool | Response]]
+    page: Page, run: Callable[[], Awaitable[Response]], check: Callable[[Check], Awaitable[bool]]
 ) -> Response:
     """Return the response of `run`, or the first result without calling `run` if the form is a repeat.
 
-    `check` finds out whether a change is still in effect, or returns an error page.
+    `check` finds out whether a change is still in effect.
     """
-    submissions, digest = page.console.submissions, page.digest
-    async with submissions.turn(page.browser, digest):
-        first = submissions.repeated_by(page.browser, digest, page.fields)
-        if first is not None:
-            is_held: bool | Response = True
-            if first.in_effect and first.precedes(page.fields):
-                is_held = await check(first.in_effect)
-            if isinstance(is_held, Response):
-                return is_held
-            if is_held:
-                return _hold_back(page, first)
+    submissions, browser, digest = page.console.submissions, page.browser, page.digest
+    async with submissions.turn(browser, digest):
+        first = submissions.changes_of(browser).get(digest)
+        if first is not None and await submissions.is_repeat(browser, first, page.fields, check):
+            return _hold_back(page, first)
         response = await run()
-        outcome: Done | Failed | None = page.outcome.result
-        if outcome is None and response.status_code >= 400 and page.outcome.may_have_changed:
-            outcome = Failed(response.status_code, bytes(response.body))
-        if outcome is not None:
-            change = Change(
-                (digest,),
-                page.now_ms,
-                outcome,
-                page.outcome.change_id,
-                page.outcome.in_effect,
-                page.outcome.is_unfinished,
-            )
-            submissions.remember(page.browser, change, page.follows)
+        if (change := _change_made(page, response)) is not None:
+            submissions.remember(browser, digest, change, page.follows)
         return response
+
+
+def _change_made(page: Page, response: Response) -> Change | None:
+    outcome = page.outcome
+    result: Done | Failed | None = outcome.result
+    if result is None and response.status_code >= 400 and outcome.may_have_changed:
+        result = Failed(response.status_code, bytes(response.body))
+    if result is None:
+        return None
+    ended_ms, content = time.time_ns() // 1_000_000, page.fields.get(CONTENT, "")
+    return Change(ended_ms, result, outcome.change_id, content, outcome.in_effect, outcome.is_unfinished)
 
 
 def _hold_back(page: Page, first: Change) -> Response:

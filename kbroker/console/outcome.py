@@ -25,11 +25,14 @@ class Outcome:
         self.is_unfinished = False
         self._is_rejected = False
         self._may_be_stored = False
+        self._is_unchanged = False
 
     @property
     def may_have_changed(self) -> bool:
         """Whether the brokers were sent a change, and are not known to have rejected all of it."""
-        return self.changes.strongest is not Effect.READ and (self._may_be_stored or not self._is_rejected)
+        if self._is_unchanged or self.changes.strongest is Effect.READ:
+            return False
+        return self._may_be_stored or not self._is_rejected
 
     def note_failure(self, error: BaseException) -> None:
         """Record the error that ends the request. After a clear rejection, the same form can be submitted again."""
@@ -40,8 +43,8 @@ class Outcome:
         self._may_be_stored = True
 
     def note_no_change(self) -> None:
-        """Record that the brokers rejected everything, for a handler that renders its own page about the failure."""
-        self._is_rejected = True
+        """Record that nothing was changed, whatever error ends the request."""
+        self._is_unchanged = True
 
     def with_doubt(self, message: str, error: BaseException) -> str:
         """Return an error's message, and add a warning if the outcome of the change is unknown."""

@@ -75,6 +75,8 @@ class Purpose:
     # The form's hidden fields that a preview computes from the others. They do not tell two submissions apart, because
     # they may differ after Back.
     derived: tuple[str, ...] = ()
+    # For a change that takes several requests, describes the earlier ones from the request's fields.
+    done_so_far: Callable[[Page], str] = lambda page: ""
 
 
 class Page(PageRequest):
@@ -87,17 +89,20 @@ class Page(PageRequest):
         self.console, self._purpose = console, purpose
         self.holder = console.visitors.by_token_cookie(self.cookie("token"))
         self.person = console.visitors.by_login_cookie(self.cookie("login"))
+        # The cookie of an ended login stays, so that the browser does not continue as the console's own user unasked.
+        self.has_ended_login = self.person is None and bool(self.cookie("login"))
+        self.session = None if self.has_ended_login else self.person or self.holder
         self.now_ms = time.time_ns() // 1_000_000
         self.question = Question()
+        self.done_so_far = ""  # shown on an error page. See `Purpose`
         self.outcome = Outcome(Changes(console.clusters.settings.changes.read_only_by))
         self._problem: KafkaError | ClientError | None = None
 
     @property
     def visitor(self) -> Visitor:
         """The logged-in user, or else the console token's session. Use it only on pages that require authentication."""
-        found = self.person or self.holder
-        assert found is not None
-        return found
+        assert self.session is not None
+        return self.session
 
     @property
     def observed(self) -> Observations:
@@ -172,7 +177,7 @@ class Page(PageRequest):
 
     def render(self, template: str, *, status: int = 200, **values: Any) -> Response:
         """Render a template as the response, including any pending notice and any error that `attempt` caught."""
-        visitor, notice_id = self.person or self.holder, self.cookie("notice")
+        visitor, notice_id = self.session, self.cookie("notice")
         silent = self.cluster.silent.values() if hasattr(self, "cluster") and status == 200 else ()
         # Pages tolerate brokers that do not respond. A broker that belongs to another cluster is reported as an error,
         # because that problem does not go away by itself.
@@ -294,7 +299,7 @@ class Page(PageRequest):
 
     def repeat_of(self, change_id: str) -> Repeat | None:
         """Return the form that makes one of the browser's changes again, if a repeat of that change was held back."""
-        changes = self.console.submissions.changes_of(self.browser)
+        changes = self.console.submissions.changes_of(self.browser).values()
         return next((each.repeat for each in changes if each.id == change_id), None)
 
     # Explaining errors

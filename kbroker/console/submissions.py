@@ -1,19 +1,18 @@
-"""`Submissions` remembers each browser's latest change and its unfinished ones, so that a form takes effect only once.
+"""`Submissions` remembers each browser's recent changes, so that a form takes effect only once.
 
 A double click, a reload, Back and a second tab all submit the same form again. A one-time token in the form would not
-catch the last two, because they fetch the form again. So a submission is identified by a digest of what it asks for,
-and is held back if a remembered change has the same digest. Earlier changes are forgotten, so that a user can set a
-value, change it and set it back.
+catch the last two, because they fetch the form again. So a submission is identified by a digest of what it asks for. If
+a remembered change has the same digest, `Submissions.is_repeat` decides by the time at which the form was opened:
 
-- A submission waits while an identical one is running, and then sees its outcome.
-- A submission that is known to have changed nothing is not remembered. One that failed with a partial or an unknown
-  outcome is, together with its page.
-- Every form has the time at which it was opened, in `OPENED`. One that was opened before the change is always held back.
-  One that was opened later may come from Back or may be meant. It takes effect if the change has been undone since
-  (see `effects.py`), or if it was opened more than `HOLD_MS` after a change that is not unfinished.
-- A form that deliberately comes after a change has that change's id in `FOLLOWS`, and is not held back. These forms are
-  "Do it again", and the next step of an unfinished change. The new change replaces the old one and gets a new id, so a
-  second click is held back, and so is every earlier step.
+- A form that was opened before the change finished is a repeat, because its user had not seen the result.
+- A later form may come from Back. It is a repeat only while nothing has moved on: the change is recent and the browser's
+  latest, the form has the same `CONTENT`, and the change is still in effect (see `effects.py`).
+
+A form that deliberately comes after a change has that change's id in `FOLLOWS`. These forms are "Do it again", and the
+next step of an unfinished change, which holds back every other form. The new change takes the place of the old one and
+gets a new id, so a second click is held back, and so is every earlier step.
+
+A failure is remembered like a success, together with its page, unless it is known to have changed nothing.
 """
 
 from __future__ import annotations
@@ -22,21 +21,23 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from sys import getsizeof
 
 from kbroker.client.cluster import Cluster
 
 FOLLOWS, OPENED = "follows", "opened"
+# A digest of what a preview found for its form's fields, such as the records of a selection.
+CONTENT = "content"
 # The fields that do not say what a form asks for. `facts` holds the state that a confirmation showed. `partitioner`
 # is empty in a form, and set in the answer to that form's question and in the later rounds of a send.
-_INCIDENTAL = ("form_token", "facts", "partitioner", FOLLOWS, OPENED)
-HOLD_MS = 10 * 60_000
+_INCIDENTAL = ("form_token", "facts", "partitioner", CONTENT, FOLLOWS, OPENED)
+HOLD_MS = 10 * 60_000  # how long a change is recent
+# Above this number of forms, a browser's oldest finished change is forgotten.
+FORMS_MAX = 50
 # Above either limit, the changes of the browsers that have been idle the longest are forgotten. The second limit counts
 # the pages of failed changes, and the fields that are kept for "Do it again".
 BROWSERS_MAX, KEPT_BYTES_MAX = 2000, 32 << 20
-UNFINISHED_MAX = 5  # the number of unfinished changes that are kept for a browser, besides its latest change
-DIGESTS_MAX = 50  # the number of digests that the steps of one change can have
 
 Check = Callable[[Cluster], Awaitable[bool]]  # returns whether a change is still in effect
 
@@ -71,18 +72,18 @@ class Repeat:
 class Change:
     """A change that a browser has made, as of its latest step."""
 
-    digests: tuple[str, ...]
-    time_ms: int
+    time_ms: int  # when that step ended
     outcome: Done | Failed
     id: str
+    content: str = ""
     in_effect: Check | None = None
     is_unfinished: bool = False  # whether its outcome leads to a form with the next step
     repeat: Repeat | None = None
 
     def precedes(self, fields: Mapping[str, str], by_ms: int = 0) -> bool:
-        """Return whether a form was opened more than `by_ms` after this change."""
+        """Return whether a form was opened at least `by_ms` after this change's latest step."""
         try:
-            return int(fields.get(OPENED, "")) > self.time_ms + by_ms
+            return int(fields.get(OPENED, "")) >= self.time_ms + by_ms
         except ValueError:
             return False
 
@@ -90,7 +91,7 @@ class Change:
     def size_bytes(self) -> int:
         """The approximate memory of the parts whose size depends on the input."""
         outcome = self.outcome
-        texts = [*self.digests]
+        texts = [self.content]
         texts += [outcome.target, outcome.sentence, outcome.command] if isinstance(outcome, Done) else []
         texts += (
             [self.repeat.action, *self.repeat.fields, *self.repeat.fields.values()] if self.repeat else []
@@ -102,7 +103,8 @@ class Submissions:
     """The remembered changes of each browser, and the submissions that are running."""
 
     def __init__(self) -> None:
-        self._changes: dict[str, list[Change]] = {}  # the least recently used browser first
+        # By browser and by the digest of the form. Both have the least recently changed entry first.
+        self._changes: dict[str, dict[str, Change]] = {}
         self._size_bytes = 0
         self._running: dict[tuple[str, str], asyncio.Event] = {}
 
@@ -118,43 +120,59 @@ class Submissions:
         finally:
             self._running.pop(key).set()
 
-    def changes_of(self, browser: str) -> list[Change]:
-        """Return the browser's unfinished changes, followed by its latest change."""
-        return self._changes.get(browser, [])
+    def changes_of(self, browser: str) -> Mapping[str, Change]:
+        """Return the browser's changes by the digests of their forms, with the latest change last."""
+        return self._changes.get(browser, {})
 
-    def repeated_by(self, browser: str, digest: str, fields: Mapping[str, str]) -> Change | None:
-        """Return the change that a submission repeats, unless the form follows that change or is much newer."""
-        for change in reversed(self.changes_of(browser)):
-            if digest in change.digests:
-                has_expired = not change.is_unfinished and change.precedes(fields, HOLD_MS)
-                return None if has_expired or fields.get(FOLLOWS) == change.id else change
-        return None
+    async def is_repeat(
+        self, browser: str, first: Change, fields: Mapping[str, str], run: Callable[[Check], Awaitable[bool]]
+    ) -> bool:
+        """Return whether a form with the digest of the change `first` must be held back. `run` runs a check."""
+        if fields.get(FOLLOWS):
+            return fields[FOLLOWS] != first.id
+        if first.is_unfinished or not first.precedes(fields):
+            return True
+        *_, latest = self.changes_of(browser).values()
+        if (
+            latest.id != first.id
+            or first.precedes(fields, HOLD_MS)
+            or fields.get(CONTENT, "") != first.content
+        ):
+            return False
+        return first.in_effect is None or await run(first.in_effect)
 
-    def remember(self, browser: str, change: Change, follows: str = "") -> None:
-        """Make `change` the browser's latest change. It takes over the digests of the change whose id is `follows`."""
-        earlier = self.changes_of(browser)
-        inherited = [digest for each in earlier if each.id == follows for digest in each.digests]
-        digests = tuple(dict.fromkeys([*change.digests, *inherited]))[:DIGESTS_MAX]
-        unfinished = [
-            each for each in earlier if each.is_unfinished and set(digests).isdisjoint(each.digests)
-        ]
-        self._keep(browser, [*unfinished[-UNFINISHED_MAX:], replace(change, digests=digests)])
+    def remember(self, browser: str, digest: str, change: Change, follows: str = "") -> None:
+        """Make `change` the browser's latest change. It takes the place of the change whose id is `follows`."""
+        changes = self._replacing(browser, follows, change)
+        changes.pop(digest, None)
+        self._keep(browser, changes | {digest: change})
 
     def update(self, browser: str, change: Change) -> None:
         """Replace the remembered change that has the same id, if there still is one."""
-        self._keep(browser, [change if each.id == change.id else each for each in self.changes_of(browser)])
+        self._keep(browser, self._replacing(browser, change.id, change))
 
-    def _keep(self, browser: str, changes: list[Change]) -> None:
+    def _replacing(self, browser: str, old_id: str, new: Change) -> dict[str, Change]:
+        return {
+            digest: new if each.id == old_id else each for digest, each in self.changes_of(browser).items()
+        }
+
+    def _keep(self, browser: str, changes: dict[str, Change]) -> None:
         self._forget(browser)
+        while len(changes) > FORMS_MAX or (len(changes) > 1 and _size_of(changes) > KEPT_BYTES_MAX):
+            del changes[min(list(changes)[:-1], key=lambda each: changes[each].is_unfinished)]
         self._changes[browser] = changes
-        self._size_bytes += sum(each.size_bytes for each in changes)
+        self._size_bytes += _size_of(changes)
         while len(self._changes) > BROWSERS_MAX or (
             self._size_bytes > KEPT_BYTES_MAX and len(self._changes) > 1
         ):
             self._forget(next(iter(self._changes)))
 
     def _forget(self, browser: str) -> None:
-        self._size_bytes -= sum(each.size_bytes for each in self._changes.pop(browser, []))
+        self._size_bytes -= _size_of(self._changes.pop(browser, {}))
+
+
+def _size_of(changes: Mapping[str, Change]) -> int:
+    return sum(each.size_bytes for each in changes.values())
 
 
 def digest_of(*parts: object) -> str:

@@ -52,6 +52,11 @@ class Visitor:
         """The CSRF token that this visitor's forms must include."""
         return _derived(self.cookie, "form")
 
+    @property
+    def tag(self) -> str:
+        """A public id of this session, by which an open page notices that the browser has another session now."""
+        return _derived(self.cookie, "tag")[:16]
+
     def keep_notice(self, notice: Notice) -> str:
         """Keep a notice for the next page, and return its id."""
         self._notices[id := secrets.token_hex(8)] = notice

@@ -106,6 +106,37 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded, peer_kind)
         expect(bob.get_by_role("heading")).to_have_text("Log in")
 
 
+def test_an_open_page_stops_updating_when_the_browser_has_another_login(open_page, guarded):
+    peer, servers = guarded
+    with ExternalBroker(peer.plain.servers) as broker, RawClient(("127.0.0.1", peer.port)) as admin:
+        for name in ("annes", "bobs"):
+            broker.create_topic(name)
+        set_acls(admin, allow("READ", "TOPIC", "*"), allow("READ", "TOPIC", "bobs", user="bob"))
+    with console(
+        servers, "--sasl-user", "anne", "--sasl-mechanism", "PLAIN", KBROKER_PASSWORD=PASSWORD
+    ) as running:
+        annes = open_page(running.link)
+        annes.goto("/topics")
+        bobs, other = annes.context.new_page(), annes.context.new_page()
+        bobs.goto("/login?next=/topics")
+        bobs.get_by_label("Name").fill("bob")
+        bobs.get_by_label("Password").fill(PASSWORD)
+        bobs.keyboard.press("Enter")
+        expect(annes.locator("#stale")).to_contain_text("the login that opened it has ended")
+
+        other.goto("/topics")
+        other.get_by_role("button", name="Log out").click()
+        other.get_by_role("button", name="Continue as anne").click()
+        expect(other.locator(".who strong")).to_have_text("anne")
+
+        expect(bobs.locator("#stale")).to_contain_text("Reload it to log in again")
+        expect(bobs.locator("td.name")).to_have_text(["bobs"])
+        # The browser has anne's session again. Her first page must stay stopped while a new page refreshes twice.
+        for _ in range(2):
+            other.wait_for_event("requestfinished", lambda sent: sent.resource_type == "fetch")
+        expect(annes.locator("#stale")).to_be_visible()
+
+
 def test_the_overview_follows_a_cluster_that_loses_its_bootstrap_broker(open_page, peer_kind):
     if peer_kind == "kafka":
         pytest.skip("needs a cluster of kbroker")

@@ -312,6 +312,46 @@ def test_a_login_as_another_user_ends_the_former_session_unless_it_fails(privile
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("step", ["button", "link", "pasted link"])
+def test_a_browser_whose_login_has_ended_becomes_the_consoles_user_only_by_an_explicit_step(privileged, step):
+    visitor = visitor_of(privileged, "anne")
+    assert "Continue as" not in visitor.get("/login").text
+
+    visitor.post("/logout")
+
+    asked = visitor.follow(visitor.get("/topics"))
+    assert ("Your login has ended" in asked.text, "Continue as admin" in asked.text) == (True, True)
+    if step == "link":
+        back = visitor.get("/topics", token=privileged.link.partition("=")[2])
+    else:
+        typed = {"as_console": 1} if step == "button" else {"console_token": privileged.link}
+        back = visitor.post("/login", **hidden_fields(asked), **typed)
+    assert "secret-topic" in visitor.follow(back).text
+
+
+@pytest.mark.slow
+def test_the_link_keeps_a_login_and_continuing_as_the_consoles_user_ends_it(privileged):
+    visitor, copy = visitor_of(privileged, "anne"), Visitor.with_link(privileged.link)
+    copy.cookies = dict(visitor.cookies)
+
+    assert (
+        "anne Log out" in visitor.follow(visitor.get("/topics", token=privileged.link.partition("=")[2])).text
+    )
+    visitor.post("/login", as_console=1)
+
+    assert 303 == copy.get("/topics").status
+
+
+def test_an_ended_login_does_not_lock_a_browser_out_of_brokers_without_logins(running):
+    visitor = Visitor.with_link(running.link)
+    [name] = visitor.cookies
+    visitor.cookies[name.replace("token", "login")] = "of an earlier console"
+
+    assert "Continue without a login" in visitor.follow(visitor.get("/topics")).text
+    assert 200 == visitor.follow(visitor.post("/login", as_console=1, next="/topics")).status
+
+
+@pytest.mark.slow
 def test_a_former_password_changes_nothing_over_an_open_connection_and_ends_its_session(privileged):
     def set_password(password):
         salted = SHA_512.salted_password(password, b"salt", 4096)

@@ -7,6 +7,7 @@ import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient
 
+from kbroker.testing import FaultyBroker
 from tests.support.console import PATIENT, Visitor, console, run_command_of
 from tests.support.failed_jobs import FailedJobs
 from tests.support.raw_share import TAKES_LETTERS, configure, letters_to
@@ -224,3 +225,33 @@ def test_jobs_beyond_the_time_of_one_request_are_left_for_the_next_preview(broke
 
     assert "Sent 2 jobs again. The preview shows the remaining jobs." in page.text
     assert "Send 1 job" in page.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("api", "heading"),
+    [
+        ("AddPartitionsToTxn", "before stopping The brokers"),
+        ("EndTxn", "before stopping, and perhaps 1 more"),
+    ],
+)
+def test_a_resend_that_runs_out_of_time_says_what_it_sent_and_leads_to_the_rest(api, heading):
+    limits = PATIENT | {
+        "console.pages.failed_jobs:WORK_SECONDS_MAX": 3,
+        "client.resending.run:ROUND_JOBS_MAX": 1,
+    }
+    with (
+        FaultyBroker() as broker,
+        FailedJobs(broker, "slow") as queue,
+        console(broker.bootstrap_servers, limits=limits) as running,
+    ):
+        visitor, path = Visitor.with_link(running.link), "/groups/slow/resend"
+        queue.fail(b"a", b"b", b"c")
+        broker.delay(api, LIMIT_S, nth=2)
+
+        stopped = visitor.post(path, **hidden_in(visitor.get(path)), confirmed=1)
+
+        assert (503, True) == (stopped.status, f"Sent 1 job {heading}" in stopped.text), stopped.text
+        rest = visitor.get(stopped.link("Preview the remaining jobs"))
+        visitor.follow(visitor.post(path, **hidden_in(rest), confirmed=1))
+        assert [b"a", b"b", b"c"] * 2 == queue.values()

@@ -73,7 +73,7 @@ def test_a_send_that_fails_in_its_second_round_continues_without_a_gap_or_a_dupl
     done = visitor.follow(submit(visitor, topic, third, topic=target))
 
     assert 400 == failed.status
-    assert f"Sent {stored:,} of 2,000 records" in failed.text
+    assert f"Sent {stored:,} of up to 2,050 records" in failed.text
     assert f"Starting over would duplicate {stored:,} records" in failed_again.text
     assert "offset 1499 of partition 0 was refused" in failed.text
     assert "may or may not" not in failed.text

@@ -277,7 +277,7 @@ def test_the_commands_of_a_topic_with_an_odd_name_work(broker, visitor, name):
         ("/topics/{}/records/0/9223372036854775807", 404, "no record at offset 9223372036854775807"),
         ("/topics/{}/records/1/0", 404, "has no offset 0 in partition 1"),
         ("/topics/{}/configure?config=nothing", 404, "Unknown topic config 'nothing'"),
-        ("/topics/{}/add-partitions?partitions=1", 400, "from 2 to"),
+        ("/topics/{}/add-partitions?partitions=0", 400, "from 2 to"),
     ],
 )
 def test_a_wrong_address_gives_a_page_that_names_the_cause(broker, visitor, topic, path, status, words):

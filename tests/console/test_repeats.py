@@ -56,13 +56,71 @@ def test_a_repeat_shows_the_first_result_and_its_time_and_do_it_again_takes_effe
     assert [b'a\n"<b>'] * 2 == [each.value for each in broker.records(topic)]
 
 
-def test_only_the_latest_change_is_held_back(visitor, topic):
+def test_a_config_can_be_set_changed_and_set_back(visitor, topic):
     for value in "1d", "7d", "1d":
         path = f"/topics/{topic}/configure"
         question = visitor.submit(path, config="retention.ms", value=value)
         page = visitor.follow(visitor.post(path, **hidden_fields(question), confirmed=1))
 
     assert (False, True) == (HELD in page.text, "86400000 1 d" in page.text)
+
+
+def test_after_another_change_only_a_form_from_before_the_first_is_held_back(broker, visitor, topic):
+    path = f"/topics/{topic}/produce"
+    stale = hidden_fields(visitor.get(path))
+    for value in "xy":
+        visitor.post(path, **hidden_fields(visitor.get(path)), value=value)
+
+    assert HELD in visitor.follow(visitor.post(path, **stale, value="x")).text
+    visitor.post(path, **hidden_fields(visitor.get(path)), value="x")
+
+    assert [b"x", b"y", b"x"] == [each.value for each in broker.records(topic)]
+
+
+def test_a_later_form_sends_the_same_selection_only_if_its_records_differ(broker, visitor, topic, send):
+    path, target = f"/topics/{topic}/send", broker.create_topic(f"{topic}-target")
+
+    def opened():
+        return hidden_fields(visitor.get(path, **{"from": "-3", "q": "job"})) | {"topic": target}
+
+    def is_held(form):
+        return HELD in visitor.follow(visitor.post(path, **form)).text
+
+    send(b"job 1", b"job 2")
+    first = opened()
+    send(b"job 3")
+    other_tab = opened()
+    assert [False, True] == [is_held(first), is_held(other_tab)]
+
+    send(b"other", b"job 4")
+    assert not is_held(opened())
+    send(b"other")
+    assert not is_held(opened())
+    send(b"other")
+
+    assert is_held(opened())
+    assert [b"1", b"2", b"3", b"4", b"4"] == [each.value[4:] for each in broker.records(target)]
+
+
+def test_a_later_reset_to_the_end_is_new_once_the_topic_has_grown(broker, visitor, topic, send):
+    def reset():
+        form = hidden_fields(visitor.get(f"/groups/{topic}/reset", to="end"))
+        return visitor.follow(visitor.post(f"/groups/{topic}/reset", **form, confirmed=1)).text
+
+    send(b"a")
+    commit(broker.bootstrap_servers, topic, topic, 0)
+    assert [False, True] == [HELD in reset(), HELD in reset()]
+
+    send(b"b")
+
+    assert f"{topic}-0 2 2" in reset()
+
+
+def test_back_after_adding_partitions_says_that_the_topic_has_them(visitor, topic):
+    path = f"/topics/{topic}/add-partitions?partitions=3"
+    visitor.post(path, **hidden_fields(visitor.get(path)), confirmed=1)
+
+    assert f"{topic} already has 3 partitions." in visitor.follow(visitor.get(path)).text
 
 
 @pytest.mark.slow
@@ -202,6 +260,61 @@ def test_a_second_click_waits_for_the_first(faulty, impatient):
         second = impatient.submit(f"/topics/{topic}/produce", value="x")
 
     assert (303, 303, 1) == (first.result().status, second.status, len(faulty.records(topic)))
+    assert HELD in impatient.follow(second).text
+
+
+@pytest.mark.slow
+def test_a_form_that_was_opened_while_the_change_was_running_is_held_back(faulty, impatient):
+    source, target = faulty.create_topic("running"), faulty.create_topic("running-target")
+    path = f"/topics/{source}/send"
+    faulty.produce(source, b"a")
+    faulty.delay("Produce", 2, topic=target)
+
+    with ThreadPoolExecutor() as pool:
+        first = pool.submit(impatient.post, path, **hidden_fields(impatient.get(path)), topic=target)
+        faulty.wait_for_records(target, 1)
+        faulty.produce(source, b"b")
+        form = hidden_fields(impatient.get(path))
+        assert not first.done()
+
+    assert HELD in impatient.follow(impatient.post(path, **form, topic=target)).text
+
+
+@pytest.mark.slow
+def test_a_later_form_is_held_back_if_the_brokers_cannot_tell_whether_it_is_new(faulty, impatient):
+    topic = faulty.create_topic("untold")
+    path = f"/topics/{topic}/produce"
+    impatient.post(path, **hidden_fields(impatient.get(path)), value="x")
+    form = hidden_fields(impatient.get(path))
+    planned = faulty.error("Metadata", "TOPIC_AUTHORIZATION_FAILED", topic=topic, times=None)
+
+    held = impatient.post(path, **form, value="x")
+
+    planned.cancel()
+    assert HELD in impatient.follow(held).text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("api", ["Metadata", "InitProducerId"])
+def test_a_round_that_cannot_reach_the_brokers_shows_the_count_so_far_and_continues(faulty, impatient, api):
+    source, target = faulty.create_topic(f"cut-{api}"), faulty.create_topic(f"cut-{api}-target")
+    path, values = f"/topics/{source}/send", [b"%d" % each for each in range(ROUND_RECORDS_MAX + 1)]
+    faulty.produce(source, *values)
+    onwards = impatient.post(path, **hidden_fields(impatient.get(path)), topic=target).headers["location"]
+    form = hidden_fields(impatient.get(onwards)) | {"topic": target}
+    planned = faulty.disconnect(api, times=None)
+
+    failed = impatient.post(path, **form)
+
+    planned.cancel()
+    assert (503, True) == (failed.status, "So far, 1,000 sent and 0 skipped." in failed.text)
+    assert "may have been made" not in failed.text
+    done = impatient.follow(impatient.post(path, **hidden_fields(failed) | {"topic": target}))
+    assert "In total, 1,001 sent" in done.text
+    impatient.submit(f"/topics/{source}/produce", value="another change")
+    after_back = impatient.post(path, **hidden_fields(impatient.get(onwards)), topic=target)
+    assert HELD in impatient.follow(after_back).text
+    assert values == [each.value for each in faulty.records(target)]
 
 
 @pytest.mark.slow
@@ -334,28 +447,32 @@ def test_no_earlier_round_of_a_send_is_repeated_except_on_request(broker, visito
     assert 3 * ROUND_RECORDS_MAX == len(broker.records(target))
 
 
-def test_only_the_newest_unfinished_changes_of_a_browser_are_kept(monkeypatch):
-    monkeypatch.setattr(submissions, "UNFINISHED_MAX", 2)
-    kept = Submissions()
+@pytest.mark.parametrize(("limit", "value"), [("FORMS_MAX", 3), ("KEPT_BYTES_MAX", 3500)])
+def test_a_browsers_finished_changes_are_forgotten_before_its_unfinished_ones(monkeypatch, limit, value):
+    monkeypatch.setattr(submissions, limit, value)
+    kept, seen = Submissions(), []
 
-    for name in "ABCde":
-        kept.remember("browser", Change((name,), 0, Failed(503, b""), name, is_unfinished=name.isupper()))
+    for name in "AbcdEFg":
+        kept.remember(
+            "browser", name, Change(0, Failed(503, b"x" * 1000), name, is_unfinished=name.isupper())
+        )
+        seen.append("".join(kept.changes_of("browser")))
 
-    assert ["B", "C", "e"] == [each.id for each in kept.changes_of("browser")]
+    assert ["Abc", "Acd", "AdE", "AEF", "EFg"] == seen[2:]
 
 
 def test_the_browsers_that_were_idle_the_longest_are_forgotten_at_either_limit(monkeypatch):
     monkeypatch.setattr(submissions, "BROWSERS_MAX", 3)
     monkeypatch.setattr(submissions, "KEPT_BYTES_MAX", 15_000)
-    kept, small = Submissions(), Change(("digest",), 0, Done("/", "Done.", "kbroker"), "id")
+    kept, small = Submissions(), Change(0, Done("/", "Done.", "kbroker"), "id")
 
     def remembered():
         return "".join(browser for browser in "abcdef" if kept.changes_of(browser))
 
     for browser in "abcad":
-        kept.remember(browser, small)
+        kept.remember(browser, "digest", small)
     assert "acd" == remembered()
 
-    kept.remember("e", replace(small, outcome=Failed(503, b"x" * 10_000)))
-    kept.remember("f", replace(small, repeat=Repeat("/", {"value": "x" * 10_000})))
+    kept.remember("e", "digest", replace(small, outcome=Failed(503, b"x" * 10_000)))
+    kept.remember("f", "digest", replace(small, repeat=Repeat("/", {"value": "x" * 10_000})))
     assert "f" == remembered()

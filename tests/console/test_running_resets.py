@@ -9,6 +9,7 @@ from tests.support.console import LIMIT_S, commit, hidden_fields
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
+HELD = "Nothing was done this time"
 
 
 class Application:
@@ -16,7 +17,8 @@ class Application:
 
     def __init__(self, consumer, topic):
         self.consumer, self.topic, self.offsets = consumer, topic, []
-        consumer.subscribe([topic])
+        self.on_revoke = lambda: None
+        consumer.subscribe([topic], on_revoke=lambda *_: self.on_revoke())
         eventually(lambda: self.poll() or consumer.assignment(), "the member has its partitions")
 
     def poll(self):
@@ -83,8 +85,68 @@ def test_a_running_group_is_reset_once_and_the_page_refreshes_until_that_is_veri
     assert f"{topic}-0 5 8 skips offsets 5 to 7 verified offset 8 was written and fetched" in result.text
     assert (None, False) == (result.headers["refresh"], "--running" in preview.text + result.text)
 
-    after_back = confirm(visitor, path, visitor.get(path, to=8))
-    assert "Nothing was done this time" in visitor.follow(after_back).text
+
+def test_a_new_form_repeats_a_rewind_only_after_the_group_has_read_on(visitor, path, application):
+    def rewind():
+        return confirm(visitor, path, visitor.get(path, to=2))
+
+    stale, started = visitor.get(path, to=2), rewind()
+    eventually(lambda: application.poll() or application.offsets, equals=[*range(2, 10)])
+    assert HELD in visitor.follow(rewind()).text
+    application.commit(10)
+    application.follow(visitor, started, "Verified")
+    assert HELD in visitor.follow(confirm(visitor, path, stale)).text
+
+    assert HELD not in visitor.follow(rewind()).text
+
+    eventually(lambda: application.poll() or application.offsets, equals=[*range(2, 10)] * 2)
+
+
+@pytest.mark.parametrize("passes", ["before the confirmation", "during the reset"])
+def test_a_reset_to_the_end_skips_a_backlog_and_leaves_a_partition_that_keeps_up(
+    broker, visitor, topic, path, consumer, passes
+):
+    source = broker.create_topic(f"{topic}-two", 2)
+    stuck, healthy = (TopicPartition(source, partition, 1) for partition in (0, 1))
+    for partition in 0, 1:
+        broker.produce(source, "a", "b", "c", partition=partition)
+    application = Application(consumer, source)
+    consumer.commit(offsets=[stuck, healthy], asynchronous=False)
+    preview = visitor.get(path, to="end")
+    broker.produce(source, "d", "e", partition=1)
+    healthy.offset = 5
+
+    if passes == "before the confirmation":
+        consumer.commit(offsets=[healthy], asynchronous=False)
+    else:
+        application.on_revoke = lambda: consumer.commit(offsets=[healthy], asynchronous=False)
+    started = confirm(visitor, path, preview)
+
+    assert "that partition stays where it is" in preview.text
+    assert (passes == "before the confirmation") == ("omits 1 partition" in visitor.follow(started).text)
+    application.follow(visitor, started, "next commits agree")
+    application.on_revoke = lambda: None
+    assert [3, 5] == [each.offset for each in consumer.committed([stuck, healthy], LIMIT_S)]
+
+
+def test_a_reset_to_an_end_that_the_group_has_passed_everywhere_changes_nothing(
+    visitor, topic, path, application, send
+):
+    preview = visitor.get(path, to="end")
+    send(b"y")
+    application.commit(11)
+
+    page = visitor.follow(confirm(visitor, path, preview))
+
+    assert ("Nothing was changed" in page.text, f"{topic}-0 11 11" in page.text) == (True, True)
+
+
+def test_a_reset_to_the_end_rewinds_a_group_that_is_beyond_the_end(visitor, topic, path, application):
+    application.commit(50)
+
+    started = confirm(visitor, path, visitor.get(path, to="end"))
+
+    assert f"{topic}-0 50 10" in application.follow(visitor, started, "next commits agree").text
 
 
 def test_a_reset_that_a_commit_overwrites_is_not_verified_and_can_be_repeated(visitor, path, application):
@@ -129,9 +191,11 @@ def test_the_preview_of_a_stopped_group_does_not_reset_it_once_it_runs(
     assert (True, True) == ("Nothing was done" in question.text, "within 30 seconds" in question.text)
 
 
-def test_a_running_group_cannot_be_shifted(visitor, path, application):
-    preview = visitor.get(path, by=1)
+def test_a_running_group_cannot_be_shifted_and_its_form_has_no_field_for_that(visitor, path, application):
+    preview, form = visitor.get(path, by=1), visitor.get(path)
+    application.consumer.close()
 
+    assert [False, True] == ["Or shift by" in each.text for each in (form, visitor.get(path))]
     assert ("cannot be shifted" in preview.text, "Reset to these offsets" in preview.text) == (True, False)
 
 

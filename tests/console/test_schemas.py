@@ -17,7 +17,7 @@ from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
 from kbroker.testing import Broker, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
-from tests.support.console import PATIENT, Visitor, console, run_command_of
+from tests.support.console import PATIENT, Visitor, console, hidden_fields, run_command_of
 from tests.support.long import long_except
 from tests.support.raw_client import address_of
 from tests.support.registry import Api, RegistryProcess
@@ -186,7 +186,8 @@ def test_a_message_is_edited_as_json_and_an_unchanged_one_keeps_its_bytes(
 
     reader.follow(reader.submit(path, **fields))
     reader.follow(reader.submit(path, **fields | {"value": fields["value"].replace("Köln", "Bonn")}))
-    reader.follow(reader.submit(path, **fields | {"keep": ""}))
+    reopened = hidden_fields(reader.get(path))["opened"]
+    reader.follow(reader.submit(path, **fields | {"keep": "", "opened": reopened}))
 
     first, same, edited, without_headers = broker.records(topic)
     assert first[2:] == same[2:] == without_headers[2:]

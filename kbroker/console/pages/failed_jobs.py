@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 
 from starlette.responses import Response
 
-from kbroker.client.errors import ClientError
+from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.progress.dead_letters import Letter, Original
 from kbroker.client.resending.jobs import CAUSES, Choice
 from kbroker.client.resending.report import Report
@@ -17,6 +17,7 @@ from kbroker.client.resending.run import Run
 from kbroker.client.resending.trust import Targets, required_dead_letters
 from kbroker.console import effects
 from kbroker.console.display import address
+from kbroker.console.failures import status_of
 from kbroker.console.page import Page
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import cursor_of, cursor_text
@@ -26,7 +27,7 @@ from kbroker.text.times import parse_time
 
 FIELDS = ("from", "until", "cause", "record", "originals_only")
 # These limits keep a request within the page timeout. No new transaction starts after `ROUNDS_SECONDS`, the work is
-# cancelled after `WORK_SECONDS_MAX`, and the search for other affected groups may take `GROUPS_SECONDS`.
+# cancelled `WORK_SECONDS_MAX` after the request arrived, and the search for other groups may take `GROUPS_SECONDS`.
 ROUNDS_SECONDS, WORK_SECONDS_MAX, GROUPS_SECONDS = 3.0, 7.0, 2.0
 
 
@@ -84,10 +85,25 @@ async def _send(page: Page, choice: Choice, command: str) -> Response:
     ends = cursor_of(page, "end", dict.fromkeys(range(page.text("end").count(".") + 1), 0))
     if ends is None:
         raise ClientError("the form has not been previewed. Press Preview first")
+    onwards = address("groups", page.name, "resend", **_fields(choice))
     originals_only = choice.originals_only or not page.text("copies")
     seen = choice._replace(ends=ends, letter_topic=page.text("letter_topic"), originals_only=originals_only)
-    async with _limited(page, seen) as run:
-        await run.send(ROUNDS_SECONDS)
+    try:
+        async with _limited(page, seen) as run:
+            await run.send(ROUNDS_SECONDS)
+    except (KafkaError, ClientError) as error:
+        # The receipts keep a job from being sent twice, so a new preview is never held back.
+        page.outcome.in_effect = effects.never
+        if not (run.report.sent or run.report.committing):
+            raise
+        return page.render(
+            "resend_stopped.html",
+            status=status_of(error),
+            report=run.report,
+            reason=page.explain(error),
+            command=command,
+            onwards=onwards,
+        )
     report = run.report
     sentence = f"Sent {counted(report.sent, 'job')} again."
     refused = [row for row in report.rows if row.refusal]
@@ -95,18 +111,21 @@ async def _send(page: Page, choice: Choice, command: str) -> Response:
     if report.is_complete and not report.left_out:
         return page.done(address("groups", page.name), sentence, command)
     sentence += " The preview shows the remaining jobs."
-    return page.done(
-        address("groups", page.name, "resend", **_fields(choice)), sentence, command, effects.never
-    )
+    return page.done(onwards, sentence, command, effects.never)
 
 
 @asynccontextmanager
 async def _limited(page: Page, choice: Choice) -> AsyncIterator[Run]:
     """Yield a resend `Run` that times out before the page does, because the page's timeout would blame the brokers."""
+    run = Run(page.cluster, page.name, choice, now_ms=lambda: time.time_ns() // 1_000_000)
     try:
-        async with asyncio.timeout(WORK_SECONDS_MAX):
-            yield Run(page.cluster, page.name, choice, now_ms=lambda: time.time_ns() // 1_000_000)
+        async with asyncio.timeout(page.now_ms / 1000 + WORK_SECONDS_MAX - time.time()):
+            yield run
     except TimeoutError:
+        if page.is_confirmed and (run.report.sent or run.report.committing):
+            raise Unreachable(
+                f"the brokers did not finish the resend within {WORK_SECONDS_MAX:g} s"
+            ) from None
         raise ClientError(
             f"processing the dead letters takes more than {WORK_SECONDS_MAX:g} s, which is too long for the "
             "console. Use the command below instead. It skips any jobs that have already been resent"

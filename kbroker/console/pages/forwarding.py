@@ -46,7 +46,7 @@ from kbroker.console.pages.selection import (
     end_at,
     selection_of,
 )
-from kbroker.console.submissions import FOLLOWS, Check
+from kbroker.console.submissions import CONTENT, FOLLOWS, digest_of
 from kbroker.errors import KafkaError
 from kbroker.text.sizes import counted
 
@@ -71,13 +71,16 @@ class _Progress(NamedTuple):
     # The records after the start cursor that were already sent or skipped, because a round failed halfway.
     handled: frozenset[_RecordId] = frozenset()
     follows: str = ""  # the change id of the latest step
+    content: str = ""  # the digest of the first round's records, which tells this send from another of the same selection
 
     @classmethod
     def of(cls, page: Page) -> _Progress:
         sent, skipped, unconfirmed = (
             page.integer(name, 0, INT64_MAX) or 0 for name in ("sent", "skipped", "unconfirmed")
         )
-        return cls(sent, skipped, unconfirmed, _record_ids_in(page, "handled"), page.follows)
+        return cls(
+            sent, skipped, unconfirmed, _record_ids_in(page, "handled"), page.follows, page.text(CONTENT)
+        )
 
     def without(self, record_ids: frozenset[_RecordId], *, in_doubt: bool) -> _Progress:
         """Return the progress after the user has chosen to continue without some records."""
@@ -101,7 +104,7 @@ class _Progress(NamedTuple):
         """Return the fields of a request that continues at `start`."""
         ahead = (record_id for record_id in self.handled if record_id[1] >= start.get(record_id[0], 0))
         counts = {"sent": self.sent, "skipped": self.skipped, "unconfirmed": self.unconfirmed}
-        fields = {**counts, "handled": _record_ids_text(ahead), FOLLOWS: self.follows}
+        fields = {**counts, "handled": _record_ids_text(ahead), FOLLOWS: self.follows, CONTENT: self.content}
         return {"at": cursor_text(start, ""), **{name: value for name, value in fields.items() if value}}
 
 
@@ -159,13 +162,22 @@ async def send(page: Page) -> Response:
         tombstones=sum(entry.record.value is None for entry in entries),
         omissions=omissions._replace(unjudged=found.unjudged),
         deleted=selection.deleted_after(start),
-        progress=progress,
+        so_far="" if selection.is_recreated else done_so_far(page),
         left=browser.offsets_left(found.cursor),
         back=address("topics", page.name, **chosen_in(page)),
         onwards=_next_preview(page, current, found.cursor, progress, page.text("partitioner")),
         hidden=current.fields(page, start, progress)
-        | {"to": cursor_text(found.cursor, ""), "count": len(entries)},
+        | {"to": cursor_text(found.cursor, ""), "count": len(entries)}
+        | {CONTENT: progress.content or digest_of(sorted(map(_record_id_of, entries)))},
         **choices(page),
+    )
+
+
+def done_so_far(page: Page) -> str:
+    """Describe the earlier rounds of the request's send, or return "" if there are none."""
+    progress = _Progress.of(page)
+    return (
+        f"So far, {progress.in_words()}." if progress.sent or progress.skipped or progress.unconfirmed else ""
     )
 
 
@@ -202,7 +214,8 @@ async def _send_round(page: Page, current: _Round) -> Response:
         await _produce_in_time(page, placing, entries)
     except (KafkaError, ClientError) as error:
         if not (producer.last_possibly_stored_line() or producer.failures()):
-            raise  # nothing was written, so the form can be submitted again
+            page.outcome.note_no_change()
+            raise
         return _failed(page, current._replace(progress=progress), placing, entries, error)
     progress = progress._replace(sent=progress.sent + len(entries), follows=page.outcome.change_id)
     page.outcome.is_unfinished = is_unfinished
@@ -216,11 +229,9 @@ async def _send_round(page: Page, current: _Round) -> Response:
     if progress.sent > len(entries) or progress.skipped or progress.unconfirmed:
         sentence += f" In total, {progress.in_words()}."
     command = _command(page, placing, entries, progress.handled) if entries else ""
-    return page.done(target, sentence, command, _in_effect(topic, progress))
-
-
-def _in_effect(topic: str, progress: _Progress) -> Check | None:
-    return partial(effects.has_records, topic) if progress.sent else None
+    return page.done(
+        target, sentence, command, partial(effects.has_records, topic) if progress.sent else None
+    )
 
 
 def _command(page: Page, placing: _Placing, entries: list[Entry], handled: frozenset[_RecordId]) -> str:
@@ -323,16 +334,18 @@ def _failed(
     )
     if acknowledged or doubtful:
         progress = progress._replace(follows=page.outcome.change_id)
-        page.outcome.is_unfinished, page.outcome.in_effect = True, _in_effect(producer.topic, progress)
+        page.outcome.is_unfinished = True
     else:
         page.outcome.note_no_change()
+    stop = current.selection.cursor(page, "to", current.start) or current.start
     refused = _record_id_of(entries[error.line - 1]) if isinstance(error, RecordRefused) else None
     return page.render(
         "send_failed.html",
         status=status_of(error),
         target=producer.topic,
         progress=progress,
-        count=progress.sent + len(left),
+        count=progress.sent + progress.skipped + progress.unconfirmed + len(left),
+        later=sum(len(range(stop[partition], end)) for partition, end in current.ends.items()),
         reason=page.explain(error),
         refused=refused,
         left=_runs_by_partition(left),

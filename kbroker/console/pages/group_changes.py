@@ -18,6 +18,7 @@ from kbroker.client.progress.resets import (
     NothingCommitted,
     Reset,
     check_topics,
+    obstacle_of_members,
     obstacle_to_reset,
     plan_reset,
 )
@@ -30,6 +31,7 @@ from kbroker.console.page_request import INT32_MAX, INT64_MAX
 from kbroker.console.pages import running_resets
 from kbroker.console.pages.groups import group_of
 from kbroker.console.pages.selection import position_of
+from kbroker.console.submissions import CONTENT, Check
 from kbroker.model import PartitionKey
 from kbroker.text.sizes import counted
 
@@ -49,7 +51,7 @@ _Previewed = list[
 
 async def reset(page: Page) -> Response:
     """Show the offset reset form, or its preview. After confirmation, commit the previewed offsets."""
-    await group_of(page)  # check that the group exists, since a commit would create a mistyped group
+    group = await group_of(page)  # check that the group exists, since a commit would create a mistyped group
     plan, outdated = None, None
     with page.attempt():
         try:
@@ -63,9 +65,12 @@ async def reset(page: Page) -> Response:
             plan = planned
     if plan is None:
         topics = sorted({topic for topic, _ in await groups.committed(page.cluster, page.name)})
-        return page.render("reset.html", plan=None, topics=topics)
+        can_shift = bool(topics) and obstacle_of_members(group) is None
+        return page.render("reset.html", plan=None, topics=topics, can_shift=can_shift)
     asked = {name: page.text(name) for name in _FIELDS}
     hidden = asked | {"previewed": _encoded(plan.new)}
+    if not asked["by"]:  # after Back, the same shift leads to other offsets
+        hidden[CONTENT] = effects.offsets_digest(plan.new)
     if plan.has_members:
         hidden["previewed_from"] = _encoded({tp: plan.old[tp] for tp in plan.new if tp in plan.old})
     return page.render(
@@ -73,6 +78,7 @@ async def reset(page: Page) -> Response:
         plan=plan,
         skipping={tp for tp, offset in plan.new.items() if plan.old.get(tp, offset) < offset},
         outdated=outdated,
+        keeps_progress=plan.has_members and _is_to_end(page),
         hidden=hidden,
         command=None if plan.has_members else _command(page),
         edit=address("groups", page.name, "reset", **asked, edit=1),
@@ -150,18 +156,42 @@ async def _execute(page: Page) -> Response | None:
     if not page.is_confirmed:
         return None
     if is_running:
-        previewed = _decoded(page, "previewed_from")
-        # A page can stay open while someone else rewinds the group. The coordinator checks only for forward progress.
-        if any(old.get(tp, -1) < min(at, new.get(tp, -1)) for tp, at in previewed.items()):
-            raise OutdatedPreview(
-                "the group has moved back since the preview, so the reset would skip more records"
-            )
-        return await running_resets.start(page, previewed, new)
+        return await _start(page, old, new)
     command = _command(page)
     await groups.commit(page.cluster, page.name, new)
     sentence = f"Reset {page.name} in {counted(len(new), 'partition')}."
-    in_effect = partial(effects.has_offsets, page.name, effects.offsets_digest(old | new))
-    return page.done(address("groups", page.name), sentence, command, in_effect)
+    return page.done(address("groups", page.name), sentence, command, _has_not_moved(page, old | new))
+
+
+async def _start(page: Page, old: dict[PartitionKey, int], new: dict[PartitionKey, int]) -> Response:
+    """Start the confirmed reset of a running group, whose committed offsets are now `old`."""
+    previewed, is_to_end = _decoded(page, "previewed_from"), _is_to_end(page)
+    # A page can stay open while someone else rewinds the group. The coordinator checks only for forward progress.
+    if any(old.get(tp, -1) < min(at, new.get(tp, -1)) for tp, at in previewed.items()):
+        raise OutdatedPreview(
+            "the group has moved back since the preview, so the reset would skip more records"
+        )
+    # The reset need not take these partitions from their consumers. The coordinator handles those that are passed later.
+    passed = {tp for tp, at in new.items() if is_to_end and previewed.get(tp, -1) <= at < old.get(tp, -1)}
+    moves = {tp: at for tp, at in new.items() if tp not in passed}
+    if not moves:
+        sentence = (
+            f"Nothing was changed, because {page.name} has already passed all of the previewed offsets."
+        )
+        return page.done(address("groups", page.name), sentence, "", effects.never)
+    target = await running_resets.start(page, previewed, moves, keeps_progress=is_to_end)
+    sentence = f"Started the reset of {page.name}."
+    if passed:
+        sentence += f" The reset omits {counted(len(passed), 'partition')} whose previewed offset the group has passed."
+    return page.done(target, sentence, "", _has_not_moved(page, old | moves))
+
+
+def _is_to_end(page: Page) -> bool:
+    return position_of(page, "to") == END
+
+
+def _has_not_moved(page: Page, offsets: Mapping[PartitionKey, int]) -> Check:
+    return partial(effects.has_offsets, page.name, effects.offsets_digest(offsets))
 
 
 def _command(page: Page) -> str:

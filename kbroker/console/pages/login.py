@@ -8,6 +8,7 @@ from kbroker.client.errors import LoginRefused
 from kbroker.client.sasl import Credentials
 from kbroker.console.display import address
 from kbroker.console.page import Page
+from kbroker.console.visitors import Visitor
 from kbroker.web.attempts import ATTEMPT_SECONDS
 
 # The mechanisms that take a password, the preferred one first.
@@ -21,12 +22,17 @@ def take_token(page: Page) -> Response:
     holder = visitors.by_token(token) or visitors.by_token(token.replace(" ", "+"))
     if holder is None:
         return page.render("token.html", status=401, wrong=True, target=page.here())
-    return page.redirect(page.here(), token=holder.cookie)
+    return _admit_holder(page, page.here(), holder)
+
+
+def _admit_holder(page: Page, target: str, holder: Visitor) -> Response:
+    """Give the browser the token's cookie. Presenting the token is an explicit step, so an ended login is forgotten."""
+    return page.redirect(target, token=holder.cookie, **({"login": ""} if page.has_ended_login else {}))
 
 
 async def turn_away(page: Page) -> Response:
     """Respond to an unauthenticated request with the login form if logins are available, otherwise with the token form."""
-    if page.console.site.is_shared and await page.console.clusters.mechanisms():
+    if page.holder is not None or (page.console.site.is_shared and await page.console.clusters.mechanisms()):
         return lead_to_login(page)
     return page.render("token.html", status=401, wrong=False, target=page.here())
 
@@ -43,15 +49,27 @@ async def log_in(page: Page) -> Response:
         holder = visitors.by_token(page.text("console_token").rpartition("token=")[2])
         if holder is None:
             return page.render("token.html", status=401, wrong=True, target=target)
-        return page.redirect(target, token=holder.cookie)
+        return _admit_holder(page, target, holder)
+    if page.is_post and "as_console" in page.fields:
+        if page.person is not None:
+            visitors.log_out(page.person)
+        return page.redirect(target, login="")
     may_log_in = page.console.site.is_shared or page.holder is not None
     offered = await page.console.clusters.mechanisms() if may_log_in else []
-    if not offered:
+    if not offered and not (page.has_ended_login and page.holder):
         return page.redirect(target)
     mechanisms = [each for each in WITH_PASSWORD if each in offered]
 
     def form(status: int, refusal: str = "") -> Response:
-        return page.render("login.html", status=status, mechanisms=mechanisms, target=target, refusal=refusal)
+        has_own_access = page.console.clusters.settings.sasl is not None or not offered
+        return page.render(
+            "login.html",
+            status=status,
+            mechanisms=mechanisms,
+            target=target,
+            refusal=refusal,
+            may_continue=page.has_ended_login and page.holder is not None and has_own_access,
+        )
 
     if not page.is_post or not mechanisms:
         return form(200)
@@ -72,10 +90,9 @@ async def log_in(page: Page) -> Response:
 
 async def log_out(page: Page) -> Response:
     """End the user's session, and discard the stored password."""
-    if not page.is_post or page.person is None:
-        return page.redirect("/")
-    page.console.visitors.log_out(page.person)
-    return page.redirect("/", login="")
+    if page.is_post and page.person is not None:
+        page.console.visitors.log_out(page.person)
+    return page.redirect("/")
 
 
 def _local(target: str) -> str:

@@ -10,17 +10,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import partial
 
 from starlette.responses import Response
 
-from kbroker.client.cluster import Cluster
 from kbroker.client.progress.reset_outcomes import outcome_of
 from kbroker.client.progress.resets import effect_of_move
 from kbroker.client.progress.running_resets import start_running_reset
 from kbroker.console.display import address
 from kbroker.console.failures import Missing
-from kbroker.console.memory import Observations
 from kbroker.console.page import Page
 from kbroker.model import PartitionKey
 
@@ -28,24 +25,14 @@ from kbroker.model import PartitionKey
 POLL_SECONDS_MAX, REFRESH_SECONDS = 5.0, 2
 
 
-async def start(page: Page, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int]) -> Response:
-    """Start the previewed reset, and redirect to its page. Raises OutdatedPreview if it needs a new preview."""
+async def start(
+    page: Page, old: Mapping[PartitionKey, int], new: Mapping[PartitionKey, int], *, keeps_progress: bool
+) -> str:
+    """Start the previewed reset, and return the address of its page. Raises OutdatedPreview if it needs a new preview."""
     observed = page.observed
-    started = await start_running_reset(page.cluster, page.name, old, new)
+    started = await start_running_reset(page.cluster, page.name, old, new, keeps_progress=keeps_progress)
     observed.keep_reset(started)
-    in_effect = partial(_may_succeed, observed, started.id)
-    return page.done(
-        address("groups", page.name, "resets", started.id),
-        f"Started the reset of {page.name}.",
-        "",
-        in_effect,
-    )
-
-
-async def _may_succeed(observed: Observations, reset_id: str, cluster: Cluster) -> bool:
-    """Return False if a reset has ended without being verified, so that the user can repeat it."""
-    started = observed.resets.get(reset_id)
-    return started is None or started.final is None or started.final.is_verified
+    return address("groups", page.name, "resets", started.id)
 
 
 async def show(page: Page) -> Response:

@@ -9,13 +9,21 @@ const SEARCH_ROWS = 50;
 
 const byId = (id) => document.getElementById(id);
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+// A page belongs to the session that opened it. Once the browser has another session or none, the page loads nothing more.
+let hasSessionEnded = false;
 
 // Return the page at an address. After a failure, say so above the content and return null.
 async function load(address, signal) {
+  if (hasSessionEnded) return null;
   let problem;
   try {
     const response = await fetch(address, { signal });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    // A proxy's error page names no session.
+    if ((page.body.dataset.session ?? document.body.dataset.session) !== document.body.dataset.session) {
+      hasSessionEnded = true;
+      return warn("This page is no longer updated, because the login that opened it has ended. Reload it to log in again.");
+    }
     // A live part with an error status is still up to date, as on the page of a broker that is down.
     if ((response.ok || page.getElementById("live")) && !response.redirected) {
       byId("stale").hidden = true;
@@ -26,7 +34,11 @@ async function load(address, signal) {
     if (signal?.aborted) return null;
     problem = "The console is not responding.";
   }
-  byId("stale").textContent = `This page is not up to date. ${problem}`;
+  return warn(`This page is not up to date. ${problem}`);
+}
+
+function warn(words) {
+  byId("stale").textContent = words;
   byId("stale").hidden = false;
   return null;
 }
