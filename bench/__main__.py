@@ -198,7 +198,8 @@ def run_page(
     )
     for line in (*bench.notes, *(f"not measured: {problem}" for problem in bench.failed)):
         bench.say(line)
-    bench.say(f"To update the manual, run `python -m bench.page {folder / PAGE_RESULT}`.")
+    writer = "bench.page.monitoring" if asked.only == ["monitoring"] else "bench.page"
+    bench.say(f"To update the manual, run `python -m {writer} {folder / PAGE_RESULT}`.")
 
 
 def run_loaded(bench: Bench, names: list[str], wanted: list[str], asked: argparse.Namespace) -> None:

@@ -21,6 +21,7 @@ from bench import (
     keyed,
     loaded,
     many_brokers,
+    monitoring,
     neighbours,
     replicated,
     scrape,
@@ -71,6 +72,7 @@ ON_REQUEST = frozenset(
         "churn",
         "aborted",
         "many-brokers",
+        "monitoring",
         "stalls",
         "profiles",
         "tools",
@@ -133,6 +135,7 @@ FRESH: dict[str, Callable[[Bench, str], None]] = {
     **bursts.CASES,
 }
 SIDE_BY_SIDE: dict[str, Callable[[Bench, list[str]], None]] = {
+    "monitoring": monitoring.monitoring,
     "profiles": profiles,
     "services": services.services,
     "tools": tools,

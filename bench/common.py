@@ -44,7 +44,7 @@ FETCHED_BYTES = 600_000_000
 
 @dataclass(frozen=True, slots=True)
 class StallsChoice:
-    """The options of the case `stalls`. `wide` has the same size."""
+    """The options of the case `stalls`. `wide` has the same size, and `monitoring` derives its sizes from it."""
 
     scenes: tuple[str, ...] = ()  # none: all
     size: int = 10_000

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from bench import client, frames, machine
 from bench.brokers import Peer
@@ -122,10 +123,15 @@ def probe(address: client.Address, over, *, seconds: float) -> float:  # type: i
     return 1000 * took[int(len(took) * 0.99)] if took else 0.0
 
 
-def cleaned(folder, topic: str) -> int:  # type: ignore[no-untyped-def]
+def cleaned(folder: Path, topic: str) -> int:
     """Up to where the cleaner says that the topic is compacted."""
+    return next(iter(cleaned_offsets(folder, topic)), 0)
+
+
+def cleaned_offsets(folder: Path, topic: str) -> list[int]:
+    """Return the offsets in the cleaner's checkpoint for the partitions of a topic."""
     try:
         lines = (folder / "cleaner-offset-checkpoint").read_text().splitlines()
     except FileNotFoundError:
-        return 0
-    return next((int(line.split()[2]) for line in lines[2:] if line.startswith(f"{topic} ")), 0)
+        return []
+    return [int(line.split()[2]) for line in lines[2:] if line.startswith(f"{topic} ")]

@@ -46,6 +46,44 @@ def exact_cpu_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)  # the id that Linux's clock_getcpuclockid returns
 
 
+def work_meter(pid: int) -> Callable[[], float]:
+    """Return a function that gives a process's CPU seconds from now on, with its children and without a JVM's compilers."""
+    compilers, children, own = _compilers_cpu_s(pid), _children_cpu_s(pid), exact_cpu_s(pid)
+
+    def seconds() -> float:
+        used = exact_cpu_s(pid) - own + _children_cpu_s(pid) - children
+        return used - sum(now - compilers.get(thread, 0.0) for thread, now in _compilers_cpu_s(pid).items())
+
+    return seconds
+
+
+def _children_cpu_s(pid: int) -> float:
+    """Return the CPU seconds of a process's running and ended children."""
+    while True:
+        ended, running = _stat(pid)[13:15], 0
+        for folder in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):  # the process has ended
+                if int((fields := _stat(int(folder.name)))[1]) == pid:
+                    running += int(fields[11]) + int(fields[12])
+        if ended == _stat(pid)[13:15]:  # otherwise a child has ended meanwhile, and may have been missed
+            return (running + sum(map(int, ended))) / TICKS
+
+
+def _stat(pid: int) -> list[bytes]:
+    """Return the fields of /proc/PID/stat that follow the name."""
+    return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+
+
+def _compilers_cpu_s(pid: int) -> dict[str, float]:
+    """Return the CPU seconds of each of a JVM's compiler threads, by its id."""
+    found = {}
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(OSError):  # the thread has ended
+            if " CompilerThre" in (thread / "comm").read_text():
+                found[thread.name] = int((thread / "schedstat").read_text().split()[0]) / 1e9
+    return found
+
+
 def write_calls(pid: int) -> int:
     """Return a process's calls of `write`, its variants and `sendfile`. `send` is none of them, but TLS uses `write`."""
     counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())

@@ -46,6 +46,17 @@ MEDIANS_MAX = {"keyed3_fsync_10k": 20.0, "deployed3_fsync_10k": 20.0}
 ROUND_TRIPS_MS = (2, 20, 70)
 # The CPU load in percent above which a figure of three brokers shows the machine's limit.
 CPU_LOAD_MAX = 70.0
+# The sizes of the case `monitoring`, each with the number by which --size is divided to give its partitions.
+MONITORING_SIZES = {"small": 20, "large": 2}
+# The figures of that case, by the ends of their keys.
+MONITORING_FIGURES = {
+    "offset_fetch": "OffsetFetch of one group for all partitions: CPU",
+    "metadata": "Metadata for all topics: CPU",
+    "search": "search by timestamp in all partitions: CPU",
+    "compaction": "compaction of many small logs: CPU",
+    "scrape": "one scrape of a lag exporter: CPU",
+    "scrape_delay": "longest delay of another client during the scrape",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +85,20 @@ def _more(key: str, title: str, unit: str, ratio: float | None = None, **more: o
 
 def _less(key: str, title: str, unit: str, ratio: float | None = None, **more: object) -> Metric:
     return Metric(key, title, unit, False, ratio, **more)  # type: ignore[arg-type]
+
+
+def monitoring_key(size: str, figure: str = "") -> str:
+    """Return the key of a figure of the case `monitoring`, or the prefix of a size's keys."""
+    return "_".join(filter(None, ("monitoring", size, figure)))
+
+
+def _monitoring() -> Iterator[Metric]:
+    targets = {"scrape": {"ratio": 0.5}, "scrape_delay": {"limit": 20.0}}
+    for size in MONITORING_SIZES:
+        for figure, title in MONITORING_FIGURES.items():
+            digits = 2 if figure in ("offset_fetch", "metadata") else 1 if figure == "scrape_delay" else 0
+            key, target = monitoring_key(size, figure), targets.get(figure, {})
+            yield _less(key, f"monitoring, {size}: {title}", "ms", digits=digits, **target)
 
 
 def _transactions(*, fsync: bool) -> Iterator[Metric]:
@@ -464,6 +489,7 @@ METRICS = (
     _less("scrape", "scrape of 10,000 partitions with consumer lag for each partition", "ms", limit=200.0),
     _less("scrape_p99", "  99th percentile of produce latency during scrapes", "ms", digits=2),
     _less("scrape_p99_without", "  without scrapes", "ms", digits=2),
+    *_monitoring(),
     _less(
         "churn_memory",
         "broker memory while topics, groups and transactional IDs are created and removed",

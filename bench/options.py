@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from bench import cloud_disk, keyed_rows
+from bench import cloud_disk, keyed_rows, monitoring
 from bench.brokers import ROOT
 from bench.cases import (
     COMPARED_ONCE,
@@ -122,7 +122,7 @@ def _add_run_options(parser: argparse.ArgumentParser) -> None:
         type=int,
         help="number of rounds, whose median is reported (default: 3, or 12 with --before). "
         "Without --page, keyed, deployed and services default to 1, or 6 with --before. "
-        "tools always defaults to 3",
+        f"tools always defaults to 3, and monitoring has at most {monitoring.ROUNDS_MAX} without --page",
     )
 
 
@@ -150,7 +150,8 @@ def _add_case_options(parser: argparse.ArgumentParser) -> None:
         "--size",
         type=int,
         default=StallsChoice().size,
-        help="number of partitions, groups or records in the stalls and wide cases (default: %(default)s)",
+        help="number of partitions, groups or records in the stalls and wide cases (default: %(default)s). "
+        "The monitoring case has a twentieth and half as many partitions",
     )
     parser.add_argument(
         "--brokers",

@@ -26,14 +26,16 @@ STEADY_ROUNDS = 4
 class Round(NamedTuple):
     """The CPU usage during one round of the warm-up."""
 
-    cores: float  # of all brokers together
+    cores: float  # of all brokers together, or another measure of CPU usage in any unit
     load: float  # as `machine.watching_load` reports it
 
 
-def until_steady(one_round: Callable[[], Round], clock: Callable[[], float]) -> float | None:
+def until_steady(
+    one_round: Callable[[], Round], clock: Callable[[], float], seconds_max: float = SECONDS_MAX
+) -> float | None:
     """Run rounds until the CPU usage has stopped falling. Return the seconds that this took, or None if time ran out."""
     began, lowest, steady = clock(), math.inf, 0
-    while clock() - began < SECONDS_MAX:
+    while clock() - began < seconds_max:
         cores, load = one_round()
         if load > CPU_LOAD_MAX:
             steady = 0

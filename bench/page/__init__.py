@@ -10,5 +10,6 @@ request_costs  the CPU cost of each request type, for the sizing page
 slow_core  the factor that converts measured CPU usage to a slow cloud core
 text      the generated blocks of the pages
 commands  the table of the case `tools`, which has a run and a command of its own
+monitoring  the table of the case `monitoring`, which a run of only that case can renew
 chart     docs/reference/performance.svg
 """

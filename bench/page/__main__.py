@@ -9,7 +9,7 @@ import argparse
 import sys
 from pathlib import Path
 
-from bench.page import chart, lines, plan, text
+from bench.page import chart, lines, monitoring, plan, text
 from bench.page.result import NO_RESULT, Result
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -24,7 +24,7 @@ PAGES = (
 
 
 def files(result: Result, root: Path = ROOT) -> dict[str, str]:
-    """Return the content that each generated file has with this result."""
+    """Return the content that each generated file has with this result, apart from the table of monitoring."""
     pages = {name: (root / name).read_text(encoding="utf-8") for name in PAGES}
     placed = {block for page in pages.values() for block in text.block_names(page)}
     if missing := [name for name in text.blocks(result) if name not in placed]:
@@ -60,6 +60,9 @@ def main(argv: list[str], root: Path = ROOT) -> int:
         return 0
     try:
         written = files(result, root)
+        # The table of monitoring may come from a later run than the stored result.
+        if path != root / STORED and lines.of_monitoring(result) == lines.MONITORING:
+            written |= monitoring.files(result, written[monitoring.PAGE])
     except ValueError as error:
         parser.error(str(error))
     for name, content in written.items():

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from bench.keyed_rows import CODECS
-from bench.metrics import BY_KEY, CPU_LOAD_MAX, ROUND_TRIPS_MS, Metric
+from bench.metrics import BY_KEY, CPU_LOAD_MAX, MONITORING_FIGURES, ROUND_TRIPS_MS, Metric, monitoring_key
 from bench.page.plan import DEFAULTS, KAFKA, KBROKER
 from bench.page.result import Result
 from bench.service_rows import (
@@ -178,6 +178,9 @@ MANY_BROKERS = {
     "memory of the controller": "controller_memory",
     "from losing a rack until all partitions accept records": "pause",
 }
+MONITORING = tuple(
+    Line(title, monitoring_key("large", figure)) for figure, title in MONITORING_FIGURES.items()
+)
 DISK = (Line("synced appends of 64 KiB", "bare_produce"),)
 
 README = (
@@ -241,9 +244,18 @@ def of_clusters(result: Result) -> tuple[Line, ...]:
     )
 
 
+def of_monitoring(result: Result) -> tuple[Line, ...]:
+    """Return the lines of the monitoring table that have figures for both kbroker and Kafka."""
+    return tuple(line for line in MONITORING if all(result.rounds(each, line.key) for each in DEFAULTS))
+
+
 def compared(result: Result) -> list[tuple[str, tuple[Line, ...]]]:
     """Return the title and the lines of every table that gives verdicts against Kafka."""
-    return [*COMPARED.values(), ("Many small clients on three brokers", of_clusters(result))]
+    return [
+        *COMPARED.values(),
+        ("Many small clients on three brokers", of_clusters(result)),
+        ("Monitoring 5,000 partitions", of_monitoring(result)),
+    ]
 
 
 def of_readme(result: Result) -> tuple[Line, ...]:

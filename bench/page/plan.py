@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from bench.brokers import KAFKA, KAFKA_SYNCED, KAFKAS
 from bench.keyed_rows import CODECS, ROWS, SETUPS, Choice, Row, Setup
+from bench.metrics import monitoring_key
 from bench.service_rows import (
     CLUSTER_ROWS,
     HEADLINE,
@@ -65,17 +66,20 @@ class Load:
     once: bool = False  # one call is enough: it makes many trials itself, or its figure hardly varies
     seconds: float | None = None  # of a row's round, in place of the usual length
     service_row: ServiceRow | None = None
+    size: str | None = None  # of the case `monitoring`
 
     @property
     def title(self) -> str:
         if self.service_row is not None:
             return self.service_row.key
+        if self.size is not None:
+            return monitoring_key(self.size)
         return self.case if self.row is None else self.setup(UNSYNCED).key(self.row)
 
     @property
     def figures(self) -> tuple[str, ...]:
         """Patterns of the keys that the load measures."""
-        if self.service_row is not None:
+        if self.service_row is not None or self.size is not None:
             return (f"{self.title}_*",)
         return _FIGURES[self.case] if self.row is None else (f"{self.title}*",)
 
@@ -171,6 +175,9 @@ STEPS = (
     ),
     Step((_replicated("deployed", "10k", 70), _replicated("deployed", "full", 12)), 5),
     *map(_services, grouped_by_brokers(SERVICE_ROWS)),
+    Step(
+        (Load("monitoring", DEFAULTS, 9, size="small"), Load("monitoring", DEFAULTS, 20, size="large")), 300
+    ),
     Step((Load("distance", DEFAULTS, 35, once=True),), 88),
     Step((Load("failover", ALONE, 35, once=True),)),
     Step((Load("silence", ALONE, 50, once=True),)),

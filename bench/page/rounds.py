@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
-from bench import keyed, loaded, services
+from bench import keyed, loaded, monitoring, services
 from bench.cases import FRESH, KEYED, LOADED
 from bench.common import Bench
 from bench.keyed_rows import Row
@@ -27,6 +27,8 @@ def started(
         return _keyed(bench, step)
     if case == "services":
         return _services(bench, step)
+    if case == "monitoring":
+        return _side_by_side(bench, step, partial(monitoring.taking_turns, bench), lambda load: load.size)
     return _loaded(bench, step, warm_s) if case in LOADED else contextlib.nullcontext(partial(_fresh, bench))
 
 

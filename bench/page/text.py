@@ -93,6 +93,17 @@ def service_blocks(result: Result) -> dict[str, str]:
     }
 
 
+def monitoring(result: Result) -> str:
+    """Return the table of monitoring and the facts of its run, which may not be the run of the other tables."""
+    m = result.method
+    return _paragraphs(
+        _warning(result),
+        _compared(lines.MONITORING, result),
+        f"Each figure is the median of {_rounds(m.rounds)}. Measured on {m.date} with kbroker {m.version} at revision "
+        f"{m.revision} on {m.python}, and Apache Kafka {m.kafka} on {m.java}. The machine had {m.cpu}, {m.system}.",
+    )
+
+
 def _compared(rows: Sequence[Line], result: Result) -> str:
     """Return a table beside Kafka. A row or a column that the run has not attempted is left out."""
     table = []

@@ -16,7 +16,7 @@ from bench.common import Bench
 from bench.metrics import BY_KEY
 from bench.options import options
 from bench.page import __main__ as command
-from bench.page import chart, lines, plan, request_costs, run, sizing, slow_core, text
+from bench.page import chart, lines, monitoring, plan, request_costs, run, sizing, slow_core, text
 from bench.page.result import NO_RESULT, Method, Result
 from bench.service_rows import CLUSTER_ROWS, ONE, SECURED_CLUSTER, THREE, THREE_SECURED, warm_up_key
 
@@ -112,11 +112,15 @@ def test_each_load_has_all_rounds_unless_one_call_is_enough():
     assert ["distance", "failover", "silence", "partitions", "many-brokers"] == once
 
 
-def test_the_run_is_planned_to_take_less_than_80_minutes_and_45_more_for_many_small_clients():
-    services_s = sum(step.seconds(3) for step in plan.STEPS if step.loads[0].case == "services")
+def test_the_run_is_planned_to_take_less_than_80_minutes_and_55_more_for_small_clients_and_monitoring():
+    services_s, monitoring_s = (
+        sum(step.seconds(3) for step in plan.STEPS if step.loads[0].case == case)
+        for case in ("services", "monitoring")
+    )
 
     assert services_s <= 45 * 60
-    assert sum(step.seconds(3) for step in plan.STEPS) - services_s < 80 * 60
+    assert monitoring_s < 10 * 60
+    assert sum(step.seconds(3) for step in plan.STEPS) - services_s - monitoring_s < 80 * 60
 
 
 def test_both_kafkas_take_turns_if_kafka_is_chosen_and_only_the_second_syncs(tmp_path):
@@ -707,6 +711,7 @@ def clone(tmp_path):
         (tmp_path / name).write_text("# Title\n")
     blocks = "".join(f"<!--bench:{name}-->\nold\n<!--/bench-->\nProse.\n" for name in text.blocks(WHOLE))
     (tmp_path / "README.md").write_text(blocks)
+    (tmp_path / monitoring.PAGE).write_text("<!--bench-monitoring-->\nold\n<!--/bench-monitoring-->\n")
     return tmp_path
 
 
@@ -717,6 +722,52 @@ def test_the_command_writes_the_blocks_and_keeps_the_prose_and_the_result(clone)
     assert (0, len(text.blocks(WHOLE))) == (page.count("\nold\n"), page.count("\nProse.\n"))
     assert WHOLE == Result.from_json((clone / command.STORED).read_text())
     assert all((clone / name).read_text() == content for name, content in command.files(WHOLE, clone).items())
+
+
+@pytest.mark.parametrize("main", [command.main, monitoring.main])
+def test_the_whole_run_and_a_run_of_monitoring_both_write_its_table(clone, main):
+    assert 0 == main([str(clone / "run.json")], clone)
+
+    page = (clone / monitoring.PAGE).read_text()
+    stored = Result.from_json((clone / monitoring.STORED).read_text())
+    assert all(f"| {line.name} | ms | 3" in page for line in lines.MONITORING)
+    assert {key for key in BY_KEY if key.startswith("monitoring")} == stored.figures["kafka"].keys()
+    assert page == monitoring.files(stored, page)[monitoring.PAGE]
+    assert (main is command.main) == (clone / command.STORED).exists()
+
+
+def test_regenerating_the_pages_keeps_the_table_of_a_later_run_of_monitoring(clone):
+    (clone / command.STORED).write_text(WHOLE.as_json())
+
+    assert 0 == command.main([], clone)
+
+    assert "\nold\n" in (clone / monitoring.PAGE).read_text()
+
+
+@pytest.mark.parametrize(
+    ("spoil", "message"),
+    [
+        (lambda result: result.figures["kafka"].pop(lines.MONITORING[-1].key), "missing figures"),
+        (lambda result: result.method.trial.append("it is short"), "cannot be published: it is short"),
+    ],
+)
+def test_an_incomplete_or_trial_run_of_monitoring_is_not_published(clone, spoil, message, capsys):
+    spoil(result := whole_result())
+    (clone / "run.json").write_text(result.as_json())
+
+    with pytest.raises(SystemExit):
+        monitoring.main([str(clone / "run.json")], clone)
+
+    assert message in capsys.readouterr().err
+    assert not (clone / monitoring.STORED).exists()
+
+
+def test_the_manual_has_the_table_of_the_stored_run_of_monitoring():
+    page, stored = (command.ROOT / monitoring.PAGE).read_text(), command.ROOT / monitoring.STORED
+
+    expected = f"\n{text.monitoring(Result.from_json(stored.read_text()))}\n\n" if stored.exists() else ""
+
+    assert [expected] == monitoring.BLOCK.findall(page)
 
 
 def test_the_command_names_the_loads_that_a_run_has_left_out(clone, capsys):
