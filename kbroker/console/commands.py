@@ -47,9 +47,13 @@ class Commands:
         self._connection = [*servers, *["--tls"] * settings.tls, *self._login]
         # An administrator's own properties file has both the login and the TLS settings.
         self._administrator = [*servers, *["--command-config", ADMIN_FILE] * bool(settings.tls or mechanism)]
-        if settings.profile and not is_shared and user == (settings.sasl and settings.sasl.user):
+        is_own_login = not is_shared and user == (settings.sasl and settings.sasl.user)
+        if settings.profile and is_own_login:
             self._connection = self._login = ["--profile", settings.profile]
             self._inherits_login = False
+        # A properties file may have settings for which there are no flags, such as OAuth and Java's key stores.
+        elif is_own_login and "--command-config" in (typed := settings.commands.connection):
+            self._connection = self._login = [*servers * ("-b" not in typed), *typed]
         # The CLI rejects login flags while a profile is active, unless -b is passed too.
         elif settings.profile and user:
             self._login = self._connection

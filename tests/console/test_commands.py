@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kbroker.client.commands import ClusterCommands
 from kbroker.client.connection import Address
 from kbroker.client.settings import ClientSettings
 from kbroker.console.commands import Commands
@@ -48,3 +49,20 @@ def test_a_command_names_the_ca_by_its_path_or_for_other_machines_by_its_name(is
     assert (
         f"kbroker topic list -b kafka:9093 --tls --ca {ca} --sasl-user ann --sasl-mechanism PLAIN" == command
     )
+
+
+@pytest.mark.parametrize(
+    ("typed", "user", "is_shared", "options"),
+    [
+        (("--command-config", "f"), None, False, "--command-config f"),
+        (("-b", "kafka:9093", "--command-config", "f"), None, False, "--command-config f"),
+        (("--command-config", "f"), None, True, "--tls"),
+        (("--command-config", "f"), "ann", False, "--tls --sasl-user ann --sasl-mechanism PLAIN"),
+    ],
+)
+def test_a_command_names_the_properties_file_only_for_the_consoles_own_login(typed, user, is_shared, options):
+    settings = ClientSettings((Address("kafka", 9093),), tls=True, commands=ClusterCommands(typed))
+
+    command = Commands(settings, user, user and "PLAIN", is_shared=is_shared).of("topic list")
+
+    assert f"kbroker topic list -b kafka:9093 {options}" == command
