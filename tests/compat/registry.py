@@ -23,7 +23,8 @@ from tests.support.clients import require
 from tools import go, kafka
 
 DRIVERS = Path(__file__).parent / "drivers"
-CACHE = Path(__file__).resolve().parents[2] / ".cache" / "compat"  # helper programs, built once per source
+# Helper programs, built once per source. `npm ci` fails if the path has a symbolic link.
+CACHE = (Path(__file__).resolve().parents[2] / ".cache" / "compat").resolve()
 NODE_MIN = (22, 22)  # of @platformatic/kafka
 GO_MIN = (1, 26)  # as drivers/go/go.mod says
 BUILD_S_MAX = 500  # downloads included: Go takes 160 s with empty caches on two busy cores
