@@ -49,6 +49,8 @@ Steps = Generator[int | Wait | _Timed, Any, T]
 # whose cost arises only after the step.
 SLICE = 1000
 STEP_SECONDS = 0.005
+# Each `yield` reads the clock, so a loop over very cheap items adds up this many before it yields.
+ITEMS_PER_YIELD: Final = 100
 # Reading, checking or copying this many bytes counts as one item of work.
 ITEM_BYTES: Final = 1024
 # A generator yields this item count to force a pause.

@@ -117,6 +117,10 @@ class CommittedOffsets:
         """Return whether any of these topics has an offset."""
         return not self._topics.keys().isdisjoint(names)
 
+    def among(self, names: list[str]) -> set[str]:
+        """Return those of the topics that have an offset."""
+        return {name for name in names if name in self._topics}
+
     def count(self, topic: str) -> int:
         """Return the number of a topic's partitions that have an offset."""
         found = self._topics.get(topic)

@@ -11,6 +11,7 @@ from struct import pack
 from typing import Any
 
 from kbroker.cooperative import PAUSE
+from kbroker.protocol.arrays import FrozenArray, UniformArray
 from kbroker.protocol.decoder import has_records
 from kbroker.protocol.layout import (
     Source,
@@ -18,12 +19,14 @@ from kbroker.protocol.layout import (
     is_fixed,
     is_flexible,
     layout,
+    layout_name,
     struct_of,
     tagged_at,
 )
 from kbroker.protocol.wire import (
     ARRAY,
     FIXED,
+    INT32,
     RECORDS,
     STRING,
     STRING_BYTES_MAX,
@@ -36,6 +39,8 @@ from kbroker.protocol.wire import (
 # Records below this size are copied into the surrounding bytes, which is cheaper than passing the kernel another buffer.
 JOINED_BYTES_MAX = 1024
 PLAIN = frozenset({bytes, bytearray, memoryview})
+# This many elements of a `UniformArray` take about as long to encode as one struct.
+UNIFORM_PER_STRUCT = 16
 
 BYTE = tuple(bytes((value,)) for value in range(128))
 
@@ -311,8 +316,12 @@ class _Encoder:
             source.add(f"{items} = {value}")
             self.run.append((items, "*" + FIXED[field.of]))
             return
-        size = f"len({items}) + 1" if self.flexible else f"len({items})"
         source.add(f"{items} = {value}")
+        size = f"len({items})"
+        if field.uniform:  # avoid calling `UniformArray.__len__`, which is Python code
+            size = f"len({items}.indexes if type({items}) is {source.name(UniformArray, 'C')} else {items})"
+        if self.flexible:
+            size += " + 1"
         if nullable:
             null = "0" if self.flexible else "-1"
             source.add(f"n = {null} if {items} is None else {size}")
@@ -334,21 +343,55 @@ class _Encoder:
             return
         if field.shared:
             self.write_shared(field, items)
+        elif field.uniform:
+            self.write_uniform(field, items)
         else:
             self.write_each(field, items)
 
     def write_shared(self, field: Field, items: str) -> None:
         """Emit an array whose elements are encoded once, even if several structs of the message hold the same list."""
+        source = self.source
+        cache, key = source.fresh("d"), source.fresh("y")
+        source.add(f"if type({items}) is {source.name(FrozenArray, 'C')}:")
+        source.add(f" {cache}, {key} = {items}.encodings, {self.layout_key(field)}")
+        source.add("else:", f" {cache}, {key} = known, id({items})")
+        done = self.encode_once(field, items, cache, key)
+        source.add(f"{self.writer}({done})")
+
+    def write_uniform(self, field: Field, items: str) -> None:
+        """Emit an array that may be a `UniformArray`, for which the model's bytes are repeated after each index."""
+        source, index = self.source, layout(FIXED[INT32])
+        assert fields_at(struct_of(field), self.version)[0].type == INT32
+        source.add(f"if type({items}) is not {source.name(UniformArray, 'C')}:")
+        source.depth += 1
+        self.write_each(field, items)
+        source.depth -= 1
+        source.add(f"elif {items}.indexes:")
+        source.depth += 1
+        model = self.encode_once(field, f"{items}.model", f"{items}.model.encodings", self.layout_key(field))
+        source.add(f"s = {model}[{index.size}:]")
+        source.add(f"{self.writer}(s.join(map({source.name(index.pack, 'p')}, {items}.indexes)))")
+        source.add(f"{self.writer}(s)")
+        if self.slice_elements:
+            source.add(f"k -= len({items}.indexes) // {UNIFORM_PER_STRUCT}")
+        source.depth -= 1
+
+    def layout_key(self, field: Field) -> str:
+        """Return the source of the key in `FrozenArray.encodings` for an array's elements at this version."""
+        return repr(layout_name(struct_of(field), self.version, flexible=self.flexible))
+
+    def encode_once(self, field: Field, items: str, cache: str, key: str) -> str:
+        """Emit code that encodes an array's elements unless `cache[key]` has them. Return the variable for the bytes."""
         source, outer = self.source, self.writer
         done, out, self.writer = source.fresh("s"), source.fresh("o"), source.fresh("w")
-        source.add(f"{done} = known.get(id({items}))", f"if {done} is None:")
+        source.add(f"{done} = {cache}.get({key})", f"if {done} is None:")
         source.depth += 1
         source.add(f"{out} = []", f"{self.writer} = {out}.append")
         self.write_each(field, items)
-        source.add(f"{done} = known[id({items})] = b''.join({out})")
+        source.add(f"{done} = {cache}[{key}] = b''.join({out})")
         source.depth -= 1
         self.writer = outer
-        source.add(f"{outer}({done})")
+        return done
 
     def write_each(self, field: Field, items: str) -> None:
         source, of = self.source, field.of
@@ -357,7 +400,7 @@ class _Encoder:
         source.depth += 1
         if self.slice_elements:
             done = "parts" if self.parts else "done"
-            source.add("k -= 1", "if not k:", f" {done}.append(b''.join(o))", " o.clear()")
+            source.add("k -= 1", "if k <= 0:", f" {done}.append(b''.join(o))", " o.clear()")
             source.add(f" k = {self.slice_elements}", f" yield {PAUSE}")
         if isinstance(of, type):
             self.write_struct(of, item)

@@ -38,6 +38,13 @@ def same_layout(cls: type[Message], version: int) -> int:
     return max(change for change in changes if cls.VALID[0] <= change <= version)
 
 
+def layout_name(cls: type[Struct], version: int, *, flexible: bool) -> str:
+    """Return a name that is equal for the versions in which a nested struct has the same layout."""
+    changes = {0}
+    _collect_changes(cls, changes)
+    return f"{max(change for change in changes if change <= version)}{' flexible' if flexible else ''}"
+
+
 def _collect_changes(cls: type[Struct], changes: set[int]) -> None:
     for field in cls.FIELDS:
         changes.update((field.versions[0], field.versions[1] + 1))

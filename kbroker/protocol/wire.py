@@ -70,7 +70,18 @@ def parse_versions(text: str) -> tuple[int, int]:
 class Field:
     """One declared field. A tagged field is tagged in all its versions."""
 
-    __slots__ = ("default", "ignorable", "name", "nullable", "of", "shared", "tag", "type", "versions")
+    __slots__ = (
+        "default",
+        "ignorable",
+        "name",
+        "nullable",
+        "of",
+        "shared",
+        "tag",
+        "type",
+        "uniform",
+        "versions",
+    )
 
     def __init__(
         self,
@@ -83,6 +94,7 @@ class Field:
         ignorable: bool = False,
         tag: int | None = None,
         shared: bool = False,
+        uniform: bool = False,
     ) -> None:
         self.name = ""  # set by the class it is declared in
         self.type = kind
@@ -95,7 +107,10 @@ class Field:
         self.ignorable = ignorable
         self.tag = tag
         # If True, several structs of a message may hold the same list, whose elements are then encoded only once.
+        # An `arrays.FrozenArray` is not encoded again for later messages either.
         self.shared = shared
+        # If True, the value may be an `arrays.UniformArray`.
+        self.uniform = uniform
 
     def is_in(self, version: int) -> bool:
         return self.versions[0] <= version <= self.versions[1]
@@ -177,10 +192,19 @@ def array(
     ignorable: bool = False,
     tag: int | None = None,
     shared: bool = False,
+    uniform: bool = False,
 ) -> Any:
     """Declare an array of structs, or of a primitive type such as INT32. Its default is an empty list."""
     return Field(
-        ARRAY, versions, default, of=of, nullable=nullable, ignorable=ignorable, tag=tag, shared=shared
+        ARRAY,
+        versions,
+        default,
+        of=of,
+        nullable=nullable,
+        ignorable=ignorable,
+        tag=tag,
+        shared=shared,
+        uniform=uniform,
     )
 
 

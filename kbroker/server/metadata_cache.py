@@ -2,7 +2,9 @@
 long.
 
 A topic's list depends on its partitions' state, on the brokers that are reachable through the client's listener, and on
-the Metadata version.
+the Metadata version. The cache has one list for each topic, and checks these values whenever the list is used. The list
+keeps its encoded bytes, about 30 per partition for each of the four layouts that clients have asked for. Nothing that
+depends on ACLs is cached.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from typing import NamedTuple
 from kbroker.cluster.state import ClusterState, PartitionState, Topic
 from kbroker.errors import ErrorCode
 from kbroker.model import NO_BROKER
+from kbroker.protocol.arrays import FrozenArray
 from kbroker.protocol.messages.metadata import MetadataResponsePartition
 
 # How Metadata versions report an unreachable broker. v0 omits it from the replicas. v1-5 report such a leader as
@@ -81,7 +84,7 @@ class MetadataCache:
         versions = [partition.version for partition in topic.partitions]
         kept = self._topics.get(topic.name)
         if kept is None or not kept.is_valid_for(topic, versions, view):
-            partitions = self._build(topic, view)
+            partitions = FrozenArray(self._build(topic, view))
             kept = _CachedTopic(topic, versions, view, partitions)
             self._store(kept, state)
         return kept.partitions

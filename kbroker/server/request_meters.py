@@ -44,6 +44,8 @@ def _search_lines(cls: type[Struct], struct: str) -> Iterator[str]:
         value = f"{struct}.{field.name}"
         if isinstance(field.of, type):
             item = f"{struct}_{field.name}"
+            if field.shared or field.uniform:  # see `protocol.arrays`
+                value = f"getattr({value}, 'with_errors', {value})"
             yield f"for {item} in {value} or ():" if field.type == ARRAY else f"if {item} := {value}:"
             yield from (f" {line}" for line in _search_lines(field.of, item))
         else:

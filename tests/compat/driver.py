@@ -15,6 +15,8 @@ The operations (every one also has servers, ca, client_id and the fields of `Ide
     consume         topic, partition, offset (number, earliest, latest),
                     count, timeout_ms, committed, max_wait_ms, min_bytes -> records
     offset          topic, partition, when (number: a time, earliest, latest) -> offset (null: no such time)
+    scrape          topics; only sarama: a lag exporter's requests       -> lag [[group, topic, partition, lag]],
+                                                                            absent {group: partitions without offset}
     delete_records  topic, partition, offset                             -> low
     describe        topic                                                -> configs {name: value}
     alter           topic, configs                                       -> {}

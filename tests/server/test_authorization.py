@@ -12,7 +12,7 @@ from kbroker.cluster.features import NETWORK_ACLS
 from kbroker.config import Settings
 from kbroker.errors import ErrorCode, StartError
 from kbroker.protocol.messages import APIS as NAMES
-from kbroker.protocol.messages import configs, consumer_protocol, groups, own, quotas, security
+from kbroker.protocol.messages import configs, consumer_protocol, groups, offsets, own, quotas, security
 from kbroker.protocol.messages.fetch import FetchRequest
 from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from kbroker.protocol.messages.own import ReplacedOffset, ReplaceOffsetsRequest
@@ -206,6 +206,25 @@ def test_the_offset_of_a_denied_topic_is_not_shown(stage, version):
 
     [told] = (response.topics or response.groups[0].topics)[0].partitions
     assert (DENIED, -1, "") == (told.error_code, told.committed_offset, told.metadata)
+
+
+def test_repeated_requests_of_a_monitor_follow_each_change_of_acls(stage):
+    group_requests.committed(
+        SimpleNamespace(name=acl_probes.NAME, id=stage.admin.create(acl_probes.NAME), ask=stage.admin.ask)
+    )
+    of_t = [offsets.OffsetFetchRequestTopic(name="t", partition_indexes=[0])]
+
+    def seen():
+        listed = stage.anne.ask(MetadataRequest(topics=None), 12).topics
+        absent = stage.anne.ask(offsets.OffsetFetchRequest(group_id=acl_probes.NAME, topics=of_t), 4)
+        return [(topic.name, len(topic.partitions)) for topic in listed], errors(absent)
+
+    set_acls(stage.admin, allow("DESCRIBE", "GROUP", "*"))
+    assert ([], [DENIED]) == seen()
+    stage.admin.ask(creating(allow("DESCRIBE", "TOPIC", "t")), 3)
+    assert ([("t", 1)], []) == seen() == seen()
+    stage.admin.ask(creating(deny("DESCRIBE", "TOPIC", "t")), 3)
+    assert ([], [DENIED]) == seen()
 
 
 def test_the_memory_of_allowed_names_is_bounded(stage, monkeypatch):

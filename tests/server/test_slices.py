@@ -18,6 +18,7 @@ from kbroker.protocol.messages.groups import (
 )
 from kbroker.protocol.messages.metadata import (
     DescribeTopicPartitionsRequest,
+    MetadataRequest,
 )
 from kbroker.protocol.messages.offsets import (
     OffsetCommitRequest,
@@ -36,6 +37,7 @@ from kbroker.server.handlers.group_views import (
     handle_describe_groups,
     handle_list_groups,
 )
+from kbroker.server.handlers.metadata import handle_metadata
 from kbroker.server.handlers.offset_fetch import handle_offset_fetch
 from kbroker.server.handlers.offsets import handle_offset_commit
 from kbroker.server.handlers.topic_partitions import handle_describe_topic_partitions
@@ -119,6 +121,16 @@ async def test_many_coordinators_are_found_when_the_topic_had_to_be_made(house):
     response = await house.ask(handle_find_coordinator, request, version=4)
 
     assert MANY == [each.key for each in response.coordinators]
+
+
+def test_the_metadata_of_all_topics_is_built_in_slices(house):
+    for name in "uv":
+        house.create(name, partitions=SLICE)
+    house.create("w")
+
+    response, pauses = ask(house, handle_metadata, MetadataRequest(topics=None), 12)
+
+    assert (list("tuvw"), 3) == ([topic.name for topic in response.topics], pauses)
 
 
 def test_offsets_of_many_groups_are_fetched_in_slices(house, groups):

@@ -61,6 +61,9 @@ class FakeGroups:
             return FetchedOffsets(ErrorCode.NONE, dict(found))
         return FetchedOffsets(ErrorCode.NONE, {key: found[key] for key in partitions if key in found})
 
+    def topics_with_offsets(self, group_id: str, names: list[str]) -> set[str]:
+        return {topic for topic, _ in self.offsets.get(group_id, {})}.intersection(names)
+
     def fetching(
         self, group_id: str, partitions: list[tuple[str, int]] | None, member: Any = None
     ) -> Generator[int, None, FetchedOffsets]:

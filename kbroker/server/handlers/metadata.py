@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable
 from kbroker.cluster.features import CLASSIC_GROUPS
 from kbroker.cluster.names import GROUPS_TOPIC, INTERNAL_TOPICS, check_topic_name
 from kbroker.cluster.state import Topic
-from kbroker.cooperative import Steps, Work, slices
+from kbroker.cooperative import ITEMS_PER_YIELD, Steps, Work, slices
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import CLUSTER_METADATA_TOPIC, NO_BROKER
 from kbroker.protocol.messages.cluster import (
@@ -92,12 +92,15 @@ def handle_metadata(services: Services, call: Call, request: MetadataRequest) ->
 
 def _describe_all(services: Services, call: Call, request: MetadataRequest) -> Work[MetadataResponse]:
     builder, topics = _ResponseBuilder(services, call, request), services.cluster.state.topics
-    response = builder.of([])
+    response, items = builder.of([]), 0
     for name in list(topics):
         if (topic := topics.get(name)) is not None and call.shows(Resource.TOPIC, name):
             response.topics.append(builder.topic(topic))
-            yield len(topic.partitions)
-        yield 1
+            items += len(topic.partitions)
+        if (items := items + 1) >= ITEMS_PER_YIELD:
+            yield items
+            items = 0
+    yield items
     return response
 
 

@@ -1,13 +1,19 @@
-"""OffsetFetch: the committed offsets of groups."""
+"""OffsetFetch: the committed offsets of groups.
+
+Lag exporters ask each group about every partition of the cluster. A topic in which the group has no offset is therefore
+answered as a whole, without looking up its partitions or building their entries.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
-from kbroker.cooperative import SLICE, Steps, Work, wait_for_value
+from kbroker.cooperative import ITEMS_PER_YIELD, SLICE, Steps, Work, wait_for_value
 from kbroker.errors import ErrorCode
 from kbroker.groups.events import FetchedOffsets, Fetcher, Offset
+from kbroker.protocol.arrays import FrozenArray, UniformArray
+from kbroker.protocol.encoder import UNIFORM_PER_STRUCT
 from kbroker.protocol.messages.offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -26,6 +32,9 @@ from kbroker.server.handlers.shared import TIMES_MAX, named_too_often, shown_top
 from kbroker.server.services import Services
 
 P = TypeVar("P")
+# A topic of a response: its id and name as the response has them, the resolved name (None for an unknown id), and the
+# partition indexes.
+_Wanted = tuple[bytes, str, str | None, list[int]]
 
 NOTHING: Final = Offset(
     -1, -1, "", -1, -1, ZERO_UUID
@@ -52,9 +61,17 @@ _PARTITION_FIELDS: Final = (
     "error_code",
 )
 _partition_of: Final = compile_builder(OffsetFetchResponsePartition, *_PARTITION_FIELDS)
-_topic_of: Final = compile_builder(OffsetFetchResponseTopic, "name", "partitions")
+_topic_of: Final = compile_builder(
+    OffsetFetchResponseTopic, "name", "topic_id", "partitions"
+)  # ignores the id
 _group_partition_of: Final = compile_builder(OffsetFetchResponsePartitions, *_PARTITION_FIELDS)
 _group_topic_of: Final = compile_builder(OffsetFetchResponseTopics, "name", "topic_id", "partitions")
+# The models for the entries of partitions without an offset.
+_ABSENT: Final = (0, NOTHING.offset, NOTHING.leader_epoch, NOTHING.metadata, _NO_ERROR)
+_absent: Final = FrozenArray([_partition_of(*_ABSENT)])
+_group_absent: Final = FrozenArray([_group_partition_of(*_ABSENT)])
+# A longer array is built entry by entry, because the encoder cannot pause within a `UniformArray`.
+UNIFORM_MAX: Final = UNIFORM_PER_STRUCT * SLICE
 
 
 def handle_offset_fetch(
@@ -118,19 +135,21 @@ def _many_groups(services: Services, call: Call, request: OffsetFetchRequest) ->
 
 def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> Work[OffsetFetchResponse]:
     asked = request.topics
-    by_topic = [(topic.name, topic.partition_indexes) for topic in asked or ()]
+    wanted: list[_Wanted] = [
+        (ZERO_UUID, each.name, each.name, each.partition_indexes) for each in asked or ()
+    ]
+    used: set[str] = set()
     if not call.allows(Resource.GROUP, request.group_id):
         fetched = FetchedOffsets(ErrorCode.GROUP_AUTHORIZATION_FAILED, {})
     elif asked is None:
         fetched = yield from services.groups.fetching(request.group_id, None)
         by_topic = yield from _by_topic(call, fetched)
+        wanted = [(ZERO_UUID, name, name, indexes) for name, indexes in by_topic]
+        used = {name for name, _ in by_topic}
     else:
-        fetched = yield from _fetch(
-            services,
-            request.group_id,
-            [(name, index) for name, indexes in by_topic for index in indexes],
-            _fetcher(call, None, -1, stable=request.require_stable),
-        )
+        used = services.groups.topics_with_offsets(request.group_id, _names(wanted))
+        member = _fetcher(call, None, -1, stable=request.require_stable)
+        fetched = yield from _fetch(services, request.group_id, _keys(wanted, used), member)
     error, of_each = fetched.error, ErrorCode.NONE
     if error is not ErrorCode.NONE:
         if call.version < ERROR_OF_ALL_FROM:
@@ -141,15 +160,23 @@ def _one_group(services: Services, call: Call, request: OffsetFetchRequest) -> W
             return OffsetFetchResponse(error_code=error)
     if not request.require_stable:
         fetched = FetchedOffsets(fetched.error, fetched.offsets)
-    topics = []
-    for name, indexes in by_topic:
-        code = of_each or _topic_error(call, name)
-        topics.append(_topic_of(name, (yield from _partitions(_partition_of, name, indexes, code, fetched))))
+    topics = yield from _topics(call, wanted, used, fetched, of_each)
     return OffsetFetchResponse(topics=topics, error_code=error)
 
 
 def _fetcher(call: Call, member_id: str | None, epoch: int, *, stable: bool) -> Fetcher:
     return Fetcher(member_id, epoch, call.client_id or "", call.client_host, stable)
+
+
+def _names(wanted: list[_Wanted]) -> list[str]:
+    return [name for _, _, name, _ in wanted if name is not None]
+
+
+def _keys(wanted: list[_Wanted], used: set[str]) -> list[tuple[str, int]]:
+    """Return the requested partitions of the topics in `used`."""
+    return [
+        (name, at) for _, _, name, indexes in wanted if name is not None and name in used for at in indexes
+    ]
 
 
 def _fetch(
@@ -190,11 +217,11 @@ def _group(
 ) -> Work[OffsetFetchResponseGroup]:
     by_id = call.version >= TOPIC_IDS_FROM
     member = _fetcher(call, asked.member_id, asked.member_epoch, stable=stable)
-    # For each topic: the id and name for the response, the resolved name (None for an unknown id), and the partitions.
-    wanted: list[tuple[bytes, str, str | None, list[int]]] = []
+    wanted: list[_Wanted] = []
     if asked.topics is None:
         fetched = yield from services.groups.fetching(asked.group_id, None, member)
         by_topic = yield from _by_topic(call, fetched)
+        used = {name for name, _ in by_topic}
         for name, indexes in by_topic:
             topic = services.cluster.state.topics.get(name) if by_id else None
             # A response with topic ids omits deleted topics, because they no longer have an id.
@@ -205,25 +232,14 @@ def _group(
         for each in asked.topics:
             wanted.append((each.topic_id, each.name, _name(services, by_id, each), each.partition_indexes))
             yield 1
-        partitions = [
-            (known_as, index)
-            for _, _, known_as, indexes in wanted
-            if known_as is not None
-            for index in indexes
-        ]
-        fetched = yield from _fetch(services, asked.group_id, partitions, member)
+        used = services.groups.topics_with_offsets(asked.group_id, _names(wanted))
+        fetched = yield from _fetch(services, asked.group_id, _keys(wanted, used), member)
     if fetched.error is not ErrorCode.NONE:
         return OffsetFetchResponseGroup(group_id=asked.group_id, error_code=fetched.error)
     if not stable:
         fetched = FetchedOffsets(fetched.error, fetched.offsets)
-    group = OffsetFetchResponseGroup(group_id=asked.group_id)
-    for topic_id, name, known_as, indexes in wanted:
-        error = _topic_error(call, known_as)
-        partition_responses = yield from _partitions(
-            _group_partition_of, known_as or "", indexes, error, fetched
-        )
-        group.topics.append(_group_topic_of(name, topic_id, partition_responses))
-    return group
+    topics = yield from _topics(call, wanted, used, fetched, _NO_ERROR)
+    return OffsetFetchResponseGroup(group_id=asked.group_id, topics=topics)
 
 
 def _name(services: Services, by_id: bool, asked: OffsetFetchRequestTopics) -> str | None:
@@ -232,6 +248,36 @@ def _name(services: Services, by_id: bool, asked: OffsetFetchRequestTopics) -> s
         return asked.name
     topic = services.cluster.state.topics_by_wire_id.get(asked.topic_id)
     return None if topic is None else topic.name
+
+
+def _topics(
+    call: Call, wanted: list[_Wanted], used: set[str], fetched: FetchedOffsets, error: ErrorCode
+) -> Work[list[Any]]:
+    """Return a group's topics for the response.
+
+    `used` has the topics in which the group may have committed offsets, and `error` applies to all partitions.
+    """
+    many = call.version >= MANY_GROUPS_FROM
+    topic_of: Callable[..., Any] = _group_topic_of if many else _topic_of
+    partition_of: Callable[..., Any] = _group_partition_of if many else _partition_of
+    absent = _group_absent if many else _absent
+    unstable = {name for name, _ in fetched.unstable}
+    topics: list[Any] = []
+    items = 0
+    for topic_id, name, known_as, indexes in wanted:
+        code = error or _topic_error(call, known_as)
+        if code or known_as in used or known_as in unstable or len(indexes) > UNIFORM_MAX:
+            partitions = yield from _partitions(partition_of, known_as or "", indexes, code, fetched)
+            topics.append(topic_of(name, topic_id, partitions))
+        else:
+            topics.append(topic_of(name, topic_id, UniformArray(absent, indexes)))
+            items += 1 + len(indexes) // UNIFORM_PER_STRUCT
+            if items >= ITEMS_PER_YIELD:
+                yield items
+                items = 0
+    if items:
+        yield items
+    return topics
 
 
 def _partitions(

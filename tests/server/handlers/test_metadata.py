@@ -1,12 +1,15 @@
 """Metadata and DescribeCluster, against what Kafka 4.3 answers."""
 
+import sys
+
 import pytest
 
-from kbroker.cluster.commands import EpochFloor, RaiseEpochs
+from kbroker.cluster.commands import EpochFloor, FenceBroker, RaiseEpochs
 from kbroker.errors import ErrorCode, KafkaError
 from kbroker.model import Endpoint
+from kbroker.protocol.codec import decode, encode_body
 from kbroker.protocol.messages.cluster import DescribeClusterRequest
-from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from kbroker.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from kbroker.server.handlers.metadata import (
     handle_describe_cluster,
     handle_metadata,
@@ -240,6 +243,41 @@ async def test_an_answer_is_built_once_and_again_when_something_moved(house):
     house.register(2, PLAIN)
     third = await partitions()
     assert third is not second
+
+
+async def test_the_encoded_response_follows_an_election_in_every_version(house):
+    house.register(2, PLAIN)
+    house.create("t", partitions=2)
+    house.create("u", partitions=2, replicas=(2, 1))
+
+    async def leaders():
+        found = set()
+        for version in range(1, 14):
+            sent = encode_body(await metadata(house, None, version=version), version)
+            topics = decode(MetadataResponse, version, sent).topics
+            found.add(tuple(each.leader_id for topic in topics for each in topic.partitions))
+        return found
+
+    assert {(1, 1, 2, 2)} == await leaders()
+
+    house.do(FenceBroker(2, house.state.brokers[2].epoch))
+
+    assert {(1, 1, 1, 1)} == await leaders()
+
+
+async def test_encoded_partitions_are_kept_until_their_topic_changes(house):
+    topic = house.create("t", partitions=3)
+    encode_body(await metadata(house, None), 13)
+    kept = (await metadata(house, None)).topics[0].partitions
+    assert 1 == len(kept.encodings)
+
+    house.do(RaiseEpochs([EpochFloor(topic.id, 1, 7)]))
+    sent = encode_body(await metadata(house, None), 13)
+
+    assert [0, 7, 0] == [
+        each.leader_epoch for each in decode(MetadataResponse, 13, sent).topics[0].partitions
+    ]
+    assert 2 == sys.getrefcount(kept), "only this test refers to the old encoding"
 
 
 async def test_a_topic_made_again_is_not_answered_from_memory(house):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kbroker.errors import ErrorCode
-from kbroker.groups.events import Offset
+from kbroker.groups.events import FetchedOffsets, Offset
 from kbroker.protocol.codec import decode, encode_body
 from kbroker.protocol.messages.offsets import (
     OffsetFetchRequest,
@@ -15,8 +15,9 @@ from kbroker.protocol.messages.offsets import (
     OffsetFetchResponse,
 )
 from kbroker.protocol.wire import ZERO_UUID
-from kbroker.server.handlers.offset_fetch import handle_offset_fetch
+from kbroker.server.handlers.offset_fetch import UNIFORM_MAX, handle_offset_fetch
 from tests.support.fake_groups import FakeGroups
+from tests.support.groups import GroupBroker
 from tests.support.in_memory_broker import InMemoryBroker
 
 NO_SUCH_ID = bytes(range(16))
@@ -189,3 +190,72 @@ async def test_from_v10_on_topics_have_ids(house, groups):
     ]
     assert [known] == [topic.topic_id for topic in everything.topics], "what is gone has no id to say"
     assert [("group", [("t", 1), ("t", 9)]), ("group", None)] == groups.asked
+
+
+# Topics without offsets
+
+
+async def entries(house, version: int, *topics: tuple[str, list[int]], stable: bool = False) -> list:
+    """Return the index, offset and error code of each requested partition."""
+    request = one(list(topics)) if version < 8 else OffsetFetchRequest(groups=[named(list(topics))])
+    request.require_stable = stable
+    response = await fetch(house, request, version)
+    return [
+        [(each.partition_index, each.committed_offset, each.error_code) for each in topic.partitions]
+        for topic in (response.topics if version < 8 else response.groups[0].topics)
+    ]
+
+
+@pytest.mark.parametrize("version", [4, 9])
+async def test_a_topic_without_offsets_is_not_looked_up_and_keeps_the_requests_order(house, groups, version):
+    found = await entries(house, version, ("u", [2, 0, 7, 0]), ("t", [1]), ("v", []))
+
+    assert [[(2, -1, 0), (0, -1, 0), (7, -1, 0), (0, -1, 0)], [(1, 7, 0)], []] == found
+    assert [("group", [("t", 1)])] == groups.asked
+
+
+@pytest.mark.parametrize("version", [4, 9])
+async def test_the_first_commit_in_a_topic_and_its_deletion_show_at_once(version):
+    house, asked = GroupBroker(), [("t", [1, 0]), ("u", [1, 0])]
+    for name in "tu":
+        house.create(name, partitions=2)
+    absent = [(1, -1, 0), (0, -1, 0)]
+    assert [absent, absent] == await entries(house, version, *asked)
+
+    house.commit("group", {("t", 0): 3})
+    assert [[(1, -1, 0), (0, 3, 0)], absent] == await entries(house, version, *asked)
+
+    house.commit("group", {("u", 1): 4})
+    house.forget("group", ("t", 0))
+    assert [absent, [(1, 4, 0), (0, -1, 0)]] == await entries(house, version, *asked)
+    assert {"u"} == house.groups.topics_with_offsets("group", ["t", "u"])
+
+
+async def test_a_broker_that_is_not_the_coordinator_does_not_report_absent_offsets():
+    house = GroupBroker()
+    house.leased = False
+
+    assert [[(0, -1, ErrorCode.NOT_COORDINATOR)]] == await entries(house, 1, ("t", [0]))
+
+
+@pytest.mark.parametrize("version", [7, 9])
+async def test_a_topics_first_offset_is_unstable_while_its_transaction_is_open(house, groups, version):
+    groups.fetch = lambda *_: FetchedOffsets(ErrorCode.NONE, {}, frozenset({("u", 1)}))
+
+    assert [[(0, -1, 0), (1, -1, 88)]] == await entries(house, version, ("u", [0, 1]), stable=True)
+    assert [[(0, -1, 0), (1, -1, 0)]] == await entries(house, version, ("u", [0, 1]))
+
+
+@pytest.mark.parametrize(
+    ("topics", "partitions", "pauses"),
+    [(900, 10, 0), (3100, 1, 3), (3, UNIFORM_MAX, 3), (1, UNIFORM_MAX + 1, 16)],
+)
+def test_topics_without_offsets_are_answered_in_slices(house, topics, partitions, pauses):
+    request = one([(f"u{number}", list(range(partitions))) for number in range(topics)])
+
+    house.begin(handle_offset_fetch, house.call(7), request)
+
+    for _ in range(pauses):
+        assert house.loop.driver.running
+        house.step()
+    assert not house.loop.driver.running

@@ -138,6 +138,17 @@ def test_an_error_of_offset_fetch_stands_where_clients_look_for_it(
     ]
 
 
+def test_an_error_for_one_partition_joins_the_absent_offsets_of_its_topic(kafka_faults, client):
+    raw_groups.find(client, "billing")
+    kafka_faults.error("OffsetFetch", "UNSTABLE_OFFSET_COMMIT", topic="orders", partition=1)
+    topics = [OffsetFetchRequestTopics(name="orders", partition_indexes=[2, 1, 0])]
+    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id="billing", topics=topics)])
+
+    [topic] = client.ask(request, 8).groups[0].topics
+
+    assert [(2, 0), (0, 0), (1, 88)] == [(each.partition_index, each.error_code) for each in topic.partitions]
+
+
 def test_an_error_of_metadata_waits_for_a_request_with_a_topic_and_keeps_the_brokers(kafka_faults, client):
     kafka_faults.error("Metadata", "LEADER_NOT_AVAILABLE")
     named = MetadataRequest(topics=[MetadataRequestTopic(name="orders")])

@@ -51,6 +51,8 @@ func (s saramaClient) Perform(ask *Ask) (map[string]any, error) {
 		return s.consume(ask, config)
 	case "offset":
 		return s.offset(ask, config)
+	case "scrape":
+		return s.scrape(ask, config)
 	}
 	admin, err := sarama.NewClusterAdmin([]string{ask.Servers}, config)
 	if err != nil {
