@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 
 from tests.compat.driver import Client, Record
+from tests.support import raw_groups
 from tests.support.peers import Endpoint
+from tests.support.raw_client import RawClient, address_of
+from tests.support.routing import coordinator_of
 from tests.support.waiting import eventually
 
 
@@ -19,7 +22,8 @@ def test_a_scrape_reports_the_lag_of_each_group_and_follows_a_commit(
         helper.produce(at, name, [Record(value=b"x")] * 9, partition=7)
 
     def commit(group: str, name: str, offset: int) -> None:
-        helper.call("alter_offset", at, group=group, topic=name, partition=7, offset=offset)
+        with RawClient(address_of(coordinator_of(at, group).servers)) as raw:
+            assert 0 == raw_groups.commit(raw, group, {(name, 7): offset})
 
     def scrape() -> tuple[list[list[object]], list[int]]:
         found = client.call("scrape", at, topics=[orders, mail])

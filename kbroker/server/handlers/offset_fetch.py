@@ -61,15 +61,13 @@ _PARTITION_FIELDS: Final = (
     "error_code",
 )
 _partition_of: Final = compile_builder(OffsetFetchResponsePartition, *_PARTITION_FIELDS)
-_topic_of: Final = compile_builder(
-    OffsetFetchResponseTopic, "name", "topic_id", "partitions"
-)  # ignores the id
+# This struct has no topic id. Its builder ignores that argument, so that both topic builders are called alike.
+_topic_of: Final = compile_builder(OffsetFetchResponseTopic, "name", "topic_id", "partitions")
 _group_partition_of: Final = compile_builder(OffsetFetchResponsePartitions, *_PARTITION_FIELDS)
 _group_topic_of: Final = compile_builder(OffsetFetchResponseTopics, "name", "topic_id", "partitions")
-# The models for the entries of partitions without an offset.
-_ABSENT: Final = (0, NOTHING.offset, NOTHING.leader_epoch, NOTHING.metadata, _NO_ERROR)
-_absent: Final = FrozenArray([_partition_of(*_ABSENT)])
-_group_absent: Final = FrozenArray([_group_partition_of(*_ABSENT)])
+# The models for the entries of partitions without an offset, with the values of `NOTHING`.
+_absent: Final = FrozenArray([_partition_of(0, -1, -1, "", _NO_ERROR)])
+_group_absent: Final = FrozenArray([_group_partition_of(0, -1, -1, "", _NO_ERROR)])
 # A longer array is built entry by entry, because the encoder cannot pause within a `UniformArray`.
 UNIFORM_MAX: Final = UNIFORM_PER_STRUCT * SLICE
 
