@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -107,6 +109,40 @@ def test_a_round_takes_over_the_process_of_a_finished_round(broker, processes):
         assert [] == [path for path in opened if path.startswith(asked.folder)]
     second.close()
     assert [-signal.SIGKILL] == [each.returncode for each in processes]
+
+
+def test_the_next_round_of_a_process_runs_its_own_job(broker):
+    log = filled(broker)
+    first = finished(ProcessRound(job(log), FAST))
+
+    second = ProcessRound(job(log, last=1), FAST, after=first)
+
+    assert [log.segments[0].base] == [base for base, _ in second.next().replaced]
+    assert log.segments[1].base == second.next().end
+    second.close()
+
+
+def test_a_round_leaves_no_pipe_open(broker):
+    asked = job(filled(broker))
+    gc.collect()  # so that no file of an earlier test is closed meanwhile
+    before = set(os.listdir("/dev/fd"))
+
+    finished(ProcessRound(asked, FAST)).close()
+
+    assert set(os.listdir("/dev/fd")) <= before
+
+
+def test_a_process_that_dies_during_a_round_is_not_replaced(broker, processes):
+    round_ = ProcessRound(job(filled(broker)), FAST)
+    assert isinstance(round_.next(), Cleaned)
+    processes[0].kill()
+    processes[0].wait(ENDS_S_MAX)
+
+    with suppress(OSError):  # unless the process had already written its last outcome
+        round_.next()
+
+    round_.close()
+    assert 1 == len(processes)
 
 
 def test_a_round_does_not_take_over_a_process_that_is_being_killed(broker, processes, monkeypatch):
