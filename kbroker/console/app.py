@@ -40,6 +40,7 @@ from kbroker.console.pages import (
     schemas,
     security,
     topics,
+    transaction_outcomes,
     trash,
 )
 from kbroker.console.static_files import static_routes
@@ -86,6 +87,7 @@ PAGES = [
     Row("/topics", topics.list_all, Use.READ, Purpose("topic list")),
     Row("/new-topic", topics.create, Use.CHANGE, Purpose("topic create")),
     Row("/topics/{name}", records.browse, Use.READ, Purpose("consume")),
+    Row("/topics/{name}/outcomes", transaction_outcomes.show, Use.READ, Purpose("consume")),
     Row("/topics/{name}/download", records.download, Use.READ, Purpose("consume")),
     Row("/topics/{name}/records/{partition}/{offset}", records.show_one, Use.READ, Purpose("consume")),
     Row(

@@ -27,6 +27,7 @@ class Observations:
 
     def __init__(self) -> None:
         self.rate, self.topic_rates, self.attention = TotalRate(), TopicRates(), Attention()
+        self.lacks_sizes = False  # whether the brokers reported no sizes for the last list of topics
         self._lag_trends: dict[str, Trend] = {}
         self.resets: dict[str, Started] = {}  # by id, the resets of running groups that the visitor started
 

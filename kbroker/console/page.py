@@ -315,6 +315,7 @@ class Page(PageRequest):
             "topic": name if section == "topics" and not (on_submit and typed) else typed,
             "group": name if section == "groups" else "",
             "partitions": "more" * (self._purpose.subcommand == "topic alter"),
+            "schema_registry": str(self.console.catalogs.settings or ""),
         }
         principal = login_principal(self.visitor.login or settings.sasl, has_tls=settings.tls)
         return Action(on_submit or self._purpose.subcommand, arguments, self.commands.for_messages, principal)

@@ -63,7 +63,7 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded, peer_kind)
         expect(anne.locator(".value")).to_have_text("for anne alone")
         for path in ("/topics/annes/delete", "/topics/annes/empty"):
             assert 403 == anne.goto(path).status
-            expect(anne.locator(".command")).to_contain_text(
+            expect(anne.locator(".command").first).to_contain_text(
                 "kbroker acl allow User:anne delete --topic annes -b "
             )
         anne.goto("/acls")
@@ -99,7 +99,7 @@ def test_two_users_see_only_what_their_acls_allow(open_page, guarded, peer_kind)
         if peer_kind != "kafka":  # Kafka has no request that lists clients
             assert 403 == bob.goto("/clients").status
             assert "for anne alone" not in bob.content()
-            expect(bob.locator(".command")).to_contain_text(
+            expect(bob.locator(".command").first).to_contain_text(
                 "kbroker acl allow User:bob describe --cluster -b "
             )
         bob.get_by_role("button", name="Log out").click()

@@ -167,3 +167,19 @@ def test_values_get_the_room_that_the_keys_do_not_need(page, topic, send):
         )
 
     assert widths[0] > widths[1] > widths[2]
+
+
+def test_a_live_tail_shows_how_the_transaction_of_a_record_has_ended(page, peer, topic):
+    producer = Producer({"bootstrap.servers": peer.plain.servers, "transactional.id": topic})
+    producer.init_transactions(LIMIT_S)
+    page.goto(f"/topics/{topic}?live=1")
+    rows = page.locator("#records .value")
+
+    for end, value in (producer.abort_transaction, "undone"), (producer.commit_transaction, "kept"):
+        producer.begin_transaction()
+        producer.produce(topic, value)
+        producer.flush(LIMIT_S)
+        expect(rows.first).to_have_text(f"not stable {value}")
+        end(LIMIT_S)
+
+    expect(rows).to_have_text(["kept", "aborted undone"])

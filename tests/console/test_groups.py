@@ -393,3 +393,33 @@ def test_a_streams_group_shows_the_topics_that_it_lacks_and_then_its_tasks(broke
         settle(member)
 
     assert "active tasks: <b>_0 <b>_1 · standby: none" in visitor.get(f"/groups/{scene.name}").text
+
+
+def test_a_consumer_that_is_blocked_before_its_first_commit_shows_its_record_and_can_be_reset(
+    broker, visitor, topic, send
+):
+    send(b"poison", b"next")
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        join(client, topic, assignment(topic, 1))
+
+        page = visitor.get(f"/groups/{topic}")
+        reset = page.link("Reset this partition")
+        skipping, keeping = (visitor.get(f"{reset}&to={to}") for to in (1, 0))
+
+    assert "The log begins at offset 0 Key null Value poison" in page.text
+    assert [0] == visitor.get(skipping.link("Show skipped records")).offsets
+    for words in "will never process skipped records", f"has no committed offset in {topic}:0":
+        assert (True, False) == (words in skipping.text, words in keeping.text)
+
+
+def test_the_refusal_to_delete_a_running_group_is_a_sentence_and_leads_back_to_the_group(
+    broker, visitor, topic
+):
+    name = f"{topic}/a b"
+    with RawClient(address_of(broker.bootstrap_servers)) as client:
+        join(client, name)
+
+        refusal = visitor.get(visitor.get(f"/groups/{topic}%2Fa%20b").link("Delete"))
+
+        assert f"Group {name} has a member" in refusal.text
+        assert f"Groups / {name} Stable" in visitor.get(refusal.link("Back to the group")).text

@@ -16,6 +16,7 @@ from tests.support.failed_jobs import FailedJobs
 from tests.support.peers import free_ports
 from tests.support.raw_client import RawClient, address_of
 from tests.support.raw_groups import assignment, commit, committed, join
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
 OFFSETS = {("orders", 0): 0, ("payroll", 0): 0}
@@ -259,6 +260,32 @@ def test_the_acls_page_proposes_no_grant_for_a_super_user(secured):
     assert (False, True, False) == proposes(user="ANONYMOUS")
     assert (True, False, False) == proposes(user="leaver")
     assert (False, False, False) == proposes(user="anne", q="hides her ACLs")
+
+
+def test_a_forbidden_page_says_how_to_find_the_denial_that_overrides_a_grant(secured):
+    anne = secured.logged_in("anne", allow("READ", "TOPIC", "orders"), deny("ALL", "TOPIC", "orders"))
+
+    page = anne.get("/topics/orders")
+
+    assert "You are not authorized to access the topic 'orders'" in page.text
+    assert "DENY" in secured.run(*re.search(r"kbroker (acl list \S+) -b", page.text)[1].split()).upper()
+    remove = re.search(r"remove it with kbroker (acl \w+ --deny)", page.text)[1]
+    secured.run(*remove.split(), "anne", "all", "--topic", "orders", "--yes")
+    assert 200 == anne.get("/topics/orders").status
+
+
+def test_an_open_list_of_topics_is_denied_the_sizes_once_and_shows_them_after_a_grant(secured, audit_log):
+    anne, rights = secured.logged_in("anne"), allow("DESCRIBE", "TOPIC", "orders")
+    set_acls(secured.admin, rights)
+    before = len(audit_log.read_text())
+
+    assert not any(re.search(r"\d B\b", anne.get("/topics").text) for _ in range(3))
+    anne.get("/users")  # this denial follows the others in the audit log
+
+    log = eventually(lambda: audit_log.read_text()[before:], such_that=lambda text: "Scram" in text)
+    assert log.count("DescribeLogDirs") <= 1
+    set_acls(secured.admin, rights, allow("DESCRIBE", "CLUSTER"))
+    assert re.search(r"\d B\b", anne.get("/topics").text)
 
 
 def test_the_overview_names_a_share_group_whose_dead_letters_the_user_may_not_read(secured):

@@ -4,6 +4,7 @@ import html
 import json
 import re
 import socket
+import subprocess
 from base64 import b64decode
 from contextlib import closing
 from urllib.parse import urlsplit
@@ -17,7 +18,7 @@ from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
 from kbroker.testing import Broker, SchemaRegistry
 from tests.support.acls import AUTHORIZER, PASSWORD, allow, logged_in, set_acls
-from tests.support.console import PATIENT, Visitor, console, hidden_fields, run_command_of
+from tests.support.console import KBROKER, LIMIT_S, PATIENT, Visitor, console, hidden_fields, run_command_of
 from tests.support.long import long_except
 from tests.support.raw_client import address_of
 from tests.support.registry import Api, RegistryProcess
@@ -147,6 +148,13 @@ def test_a_record_and_its_topic_lead_to_the_schema_and_its_versions(reader, app,
 )
 def test_a_missing_schema_is_a_page_that_says_so(reader, path):
     assert 404 == reader.get(path).status
+
+
+def test_the_command_on_the_page_of_a_missing_subject_uses_the_consoles_registry(reader, registry):
+    command = re.search(r"`kbroker (schema list .*?)`", reader.get("/schemas/nothing").text)[1]
+
+    assert f"--schema-registry {registry.url}" in command
+    subprocess.run([*KBROKER, *command.split()], check=True, timeout=LIMIT_S)
 
 
 def test_names_and_texts_of_schemas_stay_text(reader, app, topic):

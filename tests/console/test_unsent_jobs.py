@@ -40,7 +40,7 @@ class Watcher:
         monkeypatch.setattr(unsent_jobs, "WAIT_SECONDS", LIMIT_S)
 
     @asynccontextmanager
-    async def _lend(self):
+    async def lend(self):
         self.rounds += 1
         if self.is_down:
             raise Unreachable("down")
@@ -51,7 +51,7 @@ class Watcher:
         """Return the failed and the unchecked groups that a page shows, and then let the round end."""
         self.now += after
         before = asyncio.all_tasks()
-        found = await self.jobs.of(groups, self._lend)
+        found = await self.jobs.of(groups, self.lend)
         await asyncio.gather(*asyncio.all_tasks() - before, return_exceptions=True)
         return list(found.failed_ms), found.unchecked
 
@@ -128,3 +128,9 @@ async def test_a_slow_search_does_not_replace_the_verdict_of_a_later_one(watcher
     watcher.jobs.note("resent", Verdict(-2.0, failed_ms=5))
 
     assert ([], []) == await watcher.view("resent")
+
+
+async def test_a_page_starts_no_round_while_another_is_running(watcher):
+    views = await asyncio.gather(watcher.view("first"), watcher.jobs.of(["second"], watcher.lend))
+
+    assert (["second"], 1) == (views[1].unchecked, watcher.rounds)

@@ -101,7 +101,7 @@ async def _describe_backup(cluster: Cluster, node: int | None = None) -> Describ
 
 
 async def is_allowed(cluster: Cluster, operation: Operation) -> bool:
-    """Return whether the user has this permission on a kbroker cluster. Unlike a denied request, this is not audited."""
+    """Return whether the user has this permission on the cluster. Unlike a denied request, this is not audited."""
     request = DescribeClusterRequest(include_cluster_authorized_operations=True)
     operations = (await cluster.send(request, newest=0)).cluster_authorized_operations
     return bool(max(operations, 0) >> operation & 1)

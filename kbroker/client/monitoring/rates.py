@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from kbroker.client.admin.log_dirs import disk_use
+from kbroker.client.admin.log_dirs import DiskUse, disk_use
 from kbroker.client.admin.topics_and_configs import LATEST, known_offsets
 from kbroker.client.cluster import Cluster
 from kbroker.protocol.messages.metadata import MetadataResponseTopic
@@ -44,9 +44,13 @@ class Rate(NamedTuple):
 
 
 async def take_samples(
-    cluster: Cluster, topics: Sequence[MetadataResponseTopic], clock: Callable[[], float]
+    cluster: Cluster,
+    topics: Sequence[MetadataResponseTopic],
+    clock: Callable[[], float],
+    *,
+    with_sizes: bool = True,
 ) -> dict[str, Sample]:
-    """Return a sample of each topic. Sizes need DESCRIBE on the cluster."""
+    """Return a sample of each topic. Sizes need DESCRIBE on the cluster, and a denial is audited."""
     indexes = {topic.name or "": [part.partition_index for part in topic.partitions] for topic in topics}
     if not indexes:
         return {}
@@ -55,7 +59,9 @@ async def take_samples(
     now = clock()
     ends, disks = await asyncio.gather(
         known_offsets(cluster, [(name, index) for name, some in indexes.items() for index in some], LATEST),
-        disk_use(cluster, or_nothing=True, topics=indexes),
+        disk_use(cluster, or_nothing=True, topics=indexes)
+        if with_sizes
+        else asyncio.sleep(0, dict[int, DiskUse]()),
     )
 
     def sample_of(topic: MetadataResponseTopic) -> Sample:

@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from kbroker.client.admin.group_kinds import CLASSIC, DEAD, SHARE, Description
 from kbroker.client.admin.groups import committed, describe_group
-from kbroker.client.admin.positions import Position, offsets_of, within_logs
+from kbroker.client.admin.partial_changes import listed_partitions
+from kbroker.client.admin.positions import BEGINNING, Position, offsets_of, within_logs
 from kbroker.client.admin.topics_and_configs import is_denied
 from kbroker.client.cluster import Cluster
 from kbroker.client.errors import ClientError, Denied
@@ -46,6 +47,12 @@ class Reset(NamedTuple):
     has_members: bool
     # The partitions for which the user must choose a position before a running group can be reset.
     uncommitted: Sequence[PartitionKey] = ()
+    # The log start offsets of the partitions in which an existing group has no committed offset.
+    starts: Mapping[PartitionKey, int] = {}
+
+    def skipped(self, tp: PartitionKey) -> range:
+        """Return the offsets of a partition that the reset skips. Without a committed offset, all may be unprocessed."""
+        return range(self.old.get(tp, self.starts.get(tp, self.new[tp])), self.new[tp])
 
     def effect(self, tp: PartitionKey) -> str:
         """Describe which offsets of a partition the reset skips or repeats."""
@@ -95,8 +102,15 @@ async def plan_reset(
         new = await within_logs(cluster, asked)
     if described.kind == SHARE:
         notices += [SHARE_GROUP_REPEATS, *await _notices_of_dropped_letters(cluster, group, new)]
+    uncommitted = [] if is_new else [tp for tp, offset in new.items() if offset and tp not in old]
+    starts = await offsets_of(cluster, uncommitted, BEGINNING) if uncommitted else {}
+    if skipping := sorted(tp for tp, start in starts.items() if start < new[tp]):
+        notices.append(
+            f"the group has no committed offset in {listed_partitions(skipping)}, so the reset skips the earlier "
+            "records there, which the group may not have processed"
+        )
     obstacle = obstacle_of_members(described)
-    return Reset(old, new, asked, obstacle, notices, is_new, has_members=obstacle is not None)
+    return Reset(old, new, asked, obstacle, notices, is_new, has_members=obstacle is not None, starts=starts)
 
 
 async def check_topics(cluster: Cluster, group: str, tps: Iterable[PartitionKey]) -> dict[str, str]:

@@ -76,7 +76,7 @@ async def reset(page: Page) -> Response:
     return page.render(
         "reset.html",
         plan=plan,
-        skipping={tp for tp, offset in plan.new.items() if plan.old.get(tp, offset) < offset},
+        skipping=set(filter(plan.skipped, plan.new)),
         outdated=outdated,
         keeps_progress=plan.has_members and _is_to_end(page),
         hidden=hidden,

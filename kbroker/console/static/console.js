@@ -97,6 +97,24 @@ async function follow() {
   byId("tail").dataset.next = page.getElementById("tail").dataset.next;
   offerCopying();
   byId("none").hidden = list.children.length > 0;
+  await settle(list);
+}
+
+// Replace the badge "not stable" in the rows of a tail whose transactions have ended.
+async function settle(list) {
+  const rows = [...list.querySelectorAll("li.unstable")].slice(-Number(byId("tail").dataset.rowsMax));
+  if (!rows.length) return;
+  const place = (row) => [".partition", ".offset"].map((each) => row.querySelector(each).textContent).join(":");
+  const query = new URLSearchParams({ at: rows.map(place).join(" ") });
+  const name = new URLSearchParams(location.search).get("name");
+  if (name !== null) query.set("name", name);
+  const page = await load(`${location.pathname}/outcomes?${query}`);
+  for (const row of rows) {
+    const outcome = page?.getElementById(`at-${place(row)}`);
+    if (!outcome) continue;
+    row.className = outcome.className;
+    row.querySelector("[data-unstable]").replaceWith(...outcome.cloneNode(true).children);
+  }
 }
 
 async function search(enough) {

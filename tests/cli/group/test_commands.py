@@ -251,7 +251,9 @@ def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, 
     why += ", or add --running to reset it while they run"
     assert f"Error: {why}\n" == refused.err
     planned = cli("group", "reset-offsets", group, "--topic", filled, "--to", "end")
-    assert f"nothing has been changed, and the reset cannot be executed now: {why}\n" == planned.err
+    # Until the member's first commit, a notice about the uncommitted partitions precedes this line.
+    last_line = planned.err.splitlines()[-1]
+    assert f"nothing has been changed, and the reset cannot be executed now: {why}" == last_line
     assert "NON_EMPTY_GROUP" in cli("group", "delete", group, code=1).err
 
     assert (9, b"") == (len(set(read)), ending(member))
