@@ -238,7 +238,7 @@ def test_a_group_cannot_be_given_partitions(cli, topic, group):
     assert "Remove --partition" in cli("consume", topic, "-g", group, "-p", 0, code=2).err
 
 
-def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, filled, group):
+def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, broker, process, filled, group):
     member = process("consume", filled, "-g", group)
     read = [member.stdout.readline() for _ in range(9)]
 
@@ -250,10 +250,10 @@ def test_a_member_is_seen_holds_the_group_and_leaves_it_by_ctrl_c(cli, process, 
     why = f"group {group} has a member (Stable). Stop its consumers first"
     why += ", or add --running to reset it while they run"
     assert f"Error: {why}\n" == refused.err
+    # Until the member's first commit, the preview also has a notice about the uncommitted partitions.
+    eventually(lambda: 9 == sum(broker.committed_offsets(group).values()))
     planned = cli("group", "reset-offsets", group, "--topic", filled, "--to", "end")
-    # Until the member's first commit, a notice about the uncommitted partitions precedes this line.
-    last_line = planned.err.splitlines()[-1]
-    assert f"nothing has been changed, and the reset cannot be executed now: {why}" == last_line
+    assert f"nothing has been changed, and the reset cannot be executed now: {why}\n" == planned.err
     assert "NON_EMPTY_GROUP" in cli("group", "delete", group, code=1).err
 
     assert (9, b"") == (len(set(read)), ending(member))
