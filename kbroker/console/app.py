@@ -19,6 +19,7 @@ from starlette.types import ASGIApp
 
 from kbroker import __version__
 from kbroker.client.errors import SENTENCES, Cause, ClientError, LoginRefused, RegistryDown
+from kbroker.client.progress.dead_letters import is_letter_without_copy
 from kbroker.config.units import amount_text, unit_of
 from kbroker.console import display, record_display
 from kbroker.console.failures import Leaderless, Missing, status_of
@@ -102,7 +103,12 @@ PAGES = [
         "/topics/{name}/send",
         forwarding.send,
         Use.CHANGE,
-        replace(_COPY, derived=forwarding.DERIVED, done_so_far=forwarding.done_so_far),
+        replace(
+            _COPY,
+            derived=forwarding.DERIVED,
+            done_so_far=forwarding.done_so_far,
+            preview_after=forwarding.preview_after,
+        ),
     ),
     Row("/topics/{name}/produce", producing.produce, Use.CHANGE, Purpose("produce")),
     Row("/topics/{name}/partitions", topics.partitions, Use.READ, Purpose("topic describe")),
@@ -204,6 +210,7 @@ def build_templates() -> Environment:
         templates.filters[name] = getattr(display, name)
     templates.filters.update(breakable=breakable, counted=counted)
     templates.filters.update(headers=record_display.headers, shown=record_display.shown)
+    templates.tests.update(letter_without_copy=is_letter_without_copy)
     templates.globals.update(
         address=display.address, amount_text=amount_text, unit_of=unit_of, version=__version__
     )

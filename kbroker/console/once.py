@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from starlette.responses import HTMLResponse, Response
 
+from kbroker.console.offset_ranges import OffsetRanges
 from kbroker.console.page import Page
 from kbroker.console.submissions import CONTENT, FOLLOWS, Change, Check, Done, Failed, Repeat
 from kbroker.console.visitors import Earlier, Notice
@@ -29,12 +30,12 @@ async def run_once(
         if first is not None and await submissions.is_repeat(browser, first, page.fields, check):
             return _hold_back(page, first)
         response = await run()
-        if (change := _change_made(page, response)) is not None:
+        if (change := _change_made(page, response, first)) is not None:
             submissions.remember(browser, digest, change, page.follows)
         return response
 
 
-def _change_made(page: Page, response: Response) -> Change | None:
+def _change_made(page: Page, response: Response, first: Change | None) -> Change | None:
     outcome = page.outcome
     result: Done | Failed | None = outcome.result
     if result is None and response.status_code >= 400 and outcome.may_have_changed:
@@ -42,13 +43,22 @@ def _change_made(page: Page, response: Response) -> Change | None:
     if result is None:
         return None
     ended_ms, content = time.time_ns() // 1_000_000, page.fields.get(CONTENT, "")
+    if first is not None:
+        content = str(OffsetRanges.parse(first.content) | OffsetRanges.parse(content)) or content
     return Change(ended_ms, result, outcome.change_id, content, outcome.in_effect, outcome.is_unfinished)
+
+
+def _repeat_of(page: Page, first: Change) -> Repeat:
+    offsets, sent = OffsetRanges.parse(page.fields.get(CONTENT, "")), OffsetRanges.parse(first.content)
+    fields = {**page.fields, FOLLOWS: first.id}
+    newer = page.preview_after(sent.ends) if (sent | offsets).ends != sent.ends else ""
+    return Repeat(page.here(), fields, offsets.count, offsets.count_shared(sent), newer)
 
 
 def _hold_back(page: Page, first: Change) -> Response:
     # An unfinished change is meant to be continued. Only a newly opened form can be a request to start it over.
     is_offered = not first.is_unfinished or first.precedes(page.fields)
-    repeat = Repeat(page.here(), {**page.fields, FOLLOWS: first.id}) if is_offered else None
+    repeat = _repeat_of(page, first) if is_offered else None
     outcome = first.outcome
     if isinstance(outcome, Done):
         page.console.submissions.update(page.browser, replace(first, repeat=repeat))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -77,6 +77,8 @@ class Purpose:
     derived: tuple[str, ...] = ()
     # For a change that takes several requests, describes the earlier ones from the request's fields.
     done_so_far: Callable[[Page], str] = lambda page: ""
+    # For a send, returns the URL of a preview of the form's records from the given offsets onwards, or "".
+    preview_after: Callable[[Page, Mapping[int, int]], str] = lambda page, offsets: ""
 
 
 class Page(PageRequest):
@@ -296,6 +298,10 @@ class Page(PageRequest):
     def follows(self) -> str:
         """The id of the change that this request continues or deliberately repeats, or ""."""
         return self.fields.get(FOLLOWS, "")
+
+    def preview_after(self, offsets: Mapping[int, int]) -> str:
+        """Return the URL of a preview of the submitted form's records from `offsets` onwards, or "" if it has none."""
+        return self._purpose.preview_after(self, offsets)
 
     def repeat_of(self, change_id: str) -> Repeat | None:
         """Return the form that makes one of the browser's changes again, if a repeat of that change was held back."""

@@ -5,8 +5,9 @@ catch the last two, because they fetch the form again. So a submission is identi
 a remembered change has the same digest, `Submissions.is_repeat` decides by the time at which the form was opened:
 
 - A form that was opened before the change finished is a repeat, because its user had not seen the result.
-- A later form may come from Back. It is a repeat only while nothing has moved on: the change is recent and the browser's
-  latest, the form has the same `CONTENT`, and the change is still in effect (see `effects.py`).
+- A later form may come from Back. It is a repeat while the change is recent and still in effect (see `effects.py`), if
+  its `CONTENT` would be applied twice. For a send, that means any offset that was already sent. Any other form must have
+  the same content as the browser's latest change, because a user who makes the changes A, B and A means all three.
 
 A form that deliberately comes after a change has that change's id in `FOLLOWS`. These forms are "Do it again", and the
 next step of an unfinished change, which holds back every other form. The new change takes the place of the old one and
@@ -25,9 +26,10 @@ from dataclasses import dataclass
 from sys import getsizeof
 
 from kbroker.client.cluster import Cluster
+from kbroker.console.offset_ranges import OffsetRanges
 
 FOLLOWS, OPENED = "follows", "opened"
-# A digest of what a preview found for its form's fields, such as the records of a selection.
+# What a preview found for its form's fields: the `OffsetRanges` of a send, or a digest of a reset's offsets.
 CONTENT = "content"
 # The fields that do not say what a form asks for. `facts` holds the state that a confirmation showed. `partitioner`
 # is empty in a form, and set in the answer to that form's question and in the later rounds of a send.
@@ -66,6 +68,10 @@ class Repeat:
 
     action: str
     fields: Mapping[str, str]
+    # For a send: its number of offsets, how many of them were already sent, and the URL of a preview of the newer ones.
+    offsets: int = 0
+    offsets_sent: int = 0
+    newer: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +81,7 @@ class Change:
     time_ms: int  # when that step ended
     outcome: Done | Failed
     id: str
-    content: str = ""
+    content: str = ""  # for a send, this includes the offsets of the earlier sends with the same digest
     in_effect: Check | None = None
     is_unfinished: bool = False  # whether its outcome leads to a form with the next step
     repeat: Repeat | None = None
@@ -93,9 +99,8 @@ class Change:
         outcome = self.outcome
         texts = [self.content]
         texts += [outcome.target, outcome.sentence, outcome.command] if isinstance(outcome, Done) else []
-        texts += (
-            [self.repeat.action, *self.repeat.fields, *self.repeat.fields.values()] if self.repeat else []
-        )
+        if repeat := self.repeat:
+            texts += [repeat.action, repeat.newer, *repeat.fields, *repeat.fields.values()]
         return sum(map(getsizeof, texts)) + (len(outcome.body) if isinstance(outcome, Failed) else 0)
 
 
@@ -132,12 +137,13 @@ class Submissions:
             return fields[FOLLOWS] != first.id
         if first.is_unfinished or not first.precedes(fields):
             return True
-        *_, latest = self.changes_of(browser).values()
-        if (
-            latest.id != first.id
-            or first.precedes(fields, HOLD_MS)
-            or fields.get(CONTENT, "") != first.content
-        ):
+        content = fields.get(CONTENT, "")
+        if (offsets := OffsetRanges.parse(content)).count:
+            is_twice = offsets.count_shared(OffsetRanges.parse(first.content)) > 0
+        else:
+            *_, latest = self.changes_of(browser).values()
+            is_twice = latest.id == first.id and content == first.content
+        if not is_twice or first.precedes(fields, HOLD_MS):
             return False
         return first.in_effect is None or await run(first.in_effect)
 

@@ -94,16 +94,17 @@ def test_a_double_click_and_back_send_nothing_twice_and_do_it_again_sends_once_m
 
     double_click(page.get_by_role("button", name="Send 2 records"))
     expect(page.locator(".note.ok, #repeat")).to_contain_text("Sent 2 records")
+    send(b"c")
     page.go_back()
     page.locator("[name=topic]").fill(target)
-    page.get_by_role("button", name="Send 2 records").click()
-    expect(page.locator("#repeat")).to_be_visible()
+    page.get_by_role("button", name="Send 3 records").click()
+    expect(page.locator("#repeat")).to_contain_text("You already sent 2 of this form's 3 offsets")
     assert 2 == len(broker.records(target))
 
     double_click(page.get_by_role("button", name="Do it again"))
 
-    expect(page.locator(".note.ok, #repeat")).to_contain_text("Sent 2 records")
-    assert 4 == len(broker.records(target))
+    expect(page.locator(".note.ok, #repeat")).to_contain_text("Sent 3 records")
+    assert 5 == len(broker.records(target))
 
 
 def test_a_previewed_reset_is_changed_only_through_a_new_preview(page, peer, topic, send):

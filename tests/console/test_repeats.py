@@ -14,6 +14,7 @@ from kbroker.testing import FaultyBroker
 from tests.support.console import PATIENT, Visitor, commit, console, hidden_fields
 
 HELD = "Nothing was done this time"
+NEWER = "Preview only the newer records"
 
 
 @pytest.fixture(scope="module")
@@ -77,29 +78,93 @@ def test_after_another_change_only_a_form_from_before_the_first_is_held_back(bro
     assert [b"x", b"y", b"x"] == [each.value for each in broker.records(topic)]
 
 
-def test_a_later_form_sends_the_same_selection_only_if_its_records_differ(broker, visitor, topic, send):
-    path, target = f"/topics/{topic}/send", broker.create_topic(f"{topic}-target")
+class Sending:
+    """Opens and submits the forms that send one selection to one topic."""
 
-    def opened():
-        return hidden_fields(visitor.get(path, **{"from": "-3", "q": "job"})) | {"topic": target}
+    def __init__(self, visitor, source, target, **selection):
+        self.visitor, self.target, self.selection = visitor, target, selection
+        self.path = f"/topics/{source}/send"
 
-    def is_held(form):
-        return HELD in visitor.follow(visitor.post(path, **form)).text
+    def opened(self, url=None):
+        page = self.visitor.get(url) if url else self.visitor.get(self.path, **self.selection)
+        return hidden_fields(page) | {"topic": self.target}
 
-    send(b"job 1", b"job 2")
-    first = opened()
+    def submit(self, form=None):
+        return self.visitor.follow(self.visitor.post(self.path, **form or self.opened()))
+
+
+def test_a_later_form_sends_the_same_selection_only_if_it_has_no_sent_record(broker, visitor, topic, send):
+    sending = Sending(visitor, topic, broker.create_topic(f"{topic}-target"), **{"from": "-3", "q": "job"})
+    send(b"job 1", b"job 2", b"other")
+    assert HELD not in sending.submit().text
     send(b"job 3")
-    other_tab = opened()
-    assert [False, True] == [is_held(first), is_held(other_tab)]
+    assert "You already sent 1 of this form's 3 offsets" in sending.submit().text
 
-    send(b"other", b"job 4")
-    assert not is_held(opened())
     send(b"other")
-    assert not is_held(opened())
+    assert HELD not in sending.submit().text
     send(b"other")
 
-    assert is_held(opened())
-    assert [b"1", b"2", b"3", b"4", b"4"] == [each.value[4:] for each in broker.records(target)]
+    assert f"{HELD}. You already made this change" in sending.submit().text
+    assert [b"1", b"2", b"3"] == [each.value[4:] for each in broker.records(sending.target)]
+
+
+def test_a_send_of_a_grown_topic_is_held_back_and_offers_the_newer_records(broker, visitor, topic):
+    source = broker.create_topic(f"{topic}-source", partitions=3)
+    sending = Sending(visitor, source, broker.create_topic(f"{topic}-target"))
+    broker.produce(source, b"a", b"b", partition=0)
+    broker.produce(source, b"c", partition=1)
+    sending.submit()
+
+    for sent, (value, partition) in enumerate([("d", 0), ("e", 2)], 3):
+        visitor.submit(f"/topics/{source}/produce", value=value, partition=partition)
+        held = sending.submit()
+        assert f"{HELD}. You already sent {sent} of this form's {sent + 1} offsets" in held.text
+        newer = held.link(NEWER)
+        assert [False, True] == [HELD in sending.submit(sending.opened(newer)).text for _ in range(2)]
+
+    held = sending.submit()
+    assert (True, None) == ("You already made this change" in held.text, held.link(NEWER))
+    assert b"abcde" == b"".join(sorted(each.value for each in broker.records(sending.target)))
+
+
+def test_a_topic_that_was_sent_to_itself_is_sent_again_only_on_request(broker, visitor, topic, send):
+    sending = Sending(visitor, topic, topic)
+    send(b"a", b"b")
+    sending.submit()
+
+    held = sending.submit()
+
+    assert "You already sent 2 of this form's 4 offsets" in held.text
+    assert (4, None) == (len(broker.records(topic)), held.link(NEWER))
+    sending.submit(again_in(held)[1])
+    assert 8 == len(broker.records(topic))
+
+
+def test_a_send_is_compared_beyond_its_first_round(broker, visitor, topic, send):
+    sending = Sending(visitor, topic, broker.create_topic(f"{topic}-target"))
+    send(*[b"x"] * (ROUND_RECORDS_MAX + 100))
+    sending.submit(hidden_fields(sending.submit()) | {"topic": sending.target})
+    send(*[b"y"] * 50)
+
+    held = sending.submit()
+
+    assert "You already sent 1,100 of this form's 1,150 offsets" in held.text
+    assert "Sent 50 records" in sending.submit(sending.opened(held.link(NEWER))).text
+    assert 1150 == len(broker.records(sending.target))
+
+
+def test_an_earlier_tab_with_other_records_is_not_told_that_they_were_sent(broker, visitor, topic, send):
+    sending = Sending(visitor, topic, broker.create_topic(f"{topic}-target"), **{"from": "-2"})
+    send(b"a", b"b")
+    older = sending.opened()
+    send(b"c", b"d")
+    sending.submit()
+
+    held = sending.submit(older)
+
+    assert (True, False) == ("That send had none of this form's records" in held.text, "already" in held.text)
+    sending.submit(again_in(held)[1])
+    assert b"cdab" == b"".join(each.value for each in broker.records(sending.target))
 
 
 def test_a_later_reset_to_the_end_is_new_once_the_topic_has_grown(broker, visitor, topic, send):
@@ -378,6 +443,8 @@ def test_a_send_does_not_offer_to_skip_a_record_after_a_temporary_error(faulty, 
 
     planned.cancel()
     assert ["Continue"] == re.findall(r"<button[^>]*>(Continue[^<]*)", failed.body.decode())
+    impatient.post(path, **hidden_fields(failed))
+    assert "You already sent 1 of this form's 2 offsets" in Sending(impatient, topic, topic).submit().text
 
 
 @pytest.mark.slow
@@ -439,6 +506,7 @@ def test_no_earlier_round_of_a_send_is_repeated_except_on_request(broker, visito
             HELD in page.text,
             "Do it again" in page.text,
         )
+    assert "You already sent a part of the same selection" in page.text
     assert page.text.index("Send 1 record") < page.text.index("Start over instead")
     assert 2 * ROUND_RECORDS_MAX == len(broker.records(target))
 

@@ -92,6 +92,23 @@ def test_a_dead_letter_without_a_copy_says_so_instead_of_showing_null(visitor, q
     assert "errors.deadletterqueue.copy.record.enable=true" in text
 
 
+def test_the_pages_of_a_dead_letter_topic_do_not_show_a_missing_copy_as_a_tombstone(visitor, broker, queue):
+    queue.fail(b"a", key=b"k")
+    path = f"/topics/{queue.letters}"
+
+    for text in (visitor.get(path + rest).text for rest in ("", "/records/0/0", "/send")):
+        assert (True, False, False) == ("no copy is stored" in text, "tombstone" in text, "null" in text)
+        assert "errors.deadletterqueue.copy.record.enable=true" in text
+    assert "dead letter no copy is stored" in visitor.get(path).text
+
+    queue.forge(0, None, key=b"the copy of a tombstone")
+    queue.forge(0, b"copied")
+    broker.produce(queue.letters, None)
+    pages = [visitor.get(f"{path}/records/0/{offset}") for offset in (1, 2, 3)]
+    assert [True, False, True] == [b">tombstone<" in page.body for page in pages]
+    assert not any("no copy" in page.text for page in pages)
+
+
 async def test_only_a_dead_letter_topic_that_has_changed_is_read_again(watcher, broker, queue):
     with FailedJobs(broker, f"{queue.name}-2") as other:
         names = queue.name, other.name, "without-a-dead-letter-topic"

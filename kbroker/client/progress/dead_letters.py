@@ -83,6 +83,11 @@ class Letter(NamedTuple):
         return self.entry.record.key is not None or self.entry.record.value is not None
 
 
+def is_letter_without_copy(record: Record) -> bool:
+    """Return whether a record has the headers of a dead letter, but neither a key nor a value."""
+    return record.key is None and record.value is None and _original_in(_header_texts(record)) is not None
+
+
 async def dead_letters_of(cluster: Cluster, group: str) -> DeadLetters | None:
     """Ask all brokers about a group's dead letters.
 

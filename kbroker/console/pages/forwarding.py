@@ -20,7 +20,7 @@ import re
 import shlex
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import aclosing
 from functools import partial
 from itertools import groupby
@@ -32,10 +32,12 @@ from kbroker.client.errors import ClientError, Unreachable
 from kbroker.client.producing.batch_sender import RecordRefused
 from kbroker.client.producing.bodies import body_of
 from kbroker.client.producing.producer import BATCH_BYTES, Producer
+from kbroker.client.progress.dead_letters import is_letter_without_copy
 from kbroker.client.search.browsing import PAGE_BYTES_MAX, Cursor, Entry
 from kbroker.console import effects
 from kbroker.console.display import address
 from kbroker.console.failures import status_of
+from kbroker.console.offset_ranges import OffsetRanges
 from kbroker.console.page import Page
 from kbroker.console.page_request import INT64_MAX
 from kbroker.console.pages.partitioning import choices, partitioner_for, selected_partitioner
@@ -44,9 +46,10 @@ from kbroker.console.pages.selection import (
     chosen_in,
     cursor_text,
     end_at,
+    offsets_in,
     selection_of,
 )
-from kbroker.console.submissions import CONTENT, FOLLOWS, digest_of
+from kbroker.console.submissions import CONTENT, FOLLOWS
 from kbroker.errors import KafkaError
 from kbroker.text.sizes import counted
 
@@ -71,16 +74,13 @@ class _Progress(NamedTuple):
     # The records after the start cursor that were already sent or skipped, because a round failed halfway.
     handled: frozenset[_RecordId] = frozenset()
     follows: str = ""  # the change id of the latest step
-    content: str = ""  # the digest of the first round's records, which tells this send from another of the same selection
 
     @classmethod
     def of(cls, page: Page) -> _Progress:
         sent, skipped, unconfirmed = (
             page.integer(name, 0, INT64_MAX) or 0 for name in ("sent", "skipped", "unconfirmed")
         )
-        return cls(
-            sent, skipped, unconfirmed, _record_ids_in(page, "handled"), page.follows, page.text(CONTENT)
-        )
+        return cls(sent, skipped, unconfirmed, _record_ids_in(page, "handled"), page.follows)
 
     def without(self, record_ids: frozenset[_RecordId], *, in_doubt: bool) -> _Progress:
         """Return the progress after the user has chosen to continue without some records."""
@@ -104,7 +104,7 @@ class _Progress(NamedTuple):
         """Return the fields of a request that continues at `start`."""
         ahead = (record_id for record_id in self.handled if record_id[1] >= start.get(record_id[0], 0))
         counts = {"sent": self.sent, "skipped": self.skipped, "unconfirmed": self.unconfirmed}
-        fields = {**counts, "handled": _record_ids_text(ahead), FOLLOWS: self.follows, CONTENT: self.content}
+        fields = {**counts, "handled": _record_ids_text(ahead), FOLLOWS: self.follows}
         return {"at": cursor_text(start, ""), **{name: value for name, value in fields.items() if value}}
 
 
@@ -159,7 +159,9 @@ async def send(page: Page) -> Response:
         "send.html",
         count=len(entries),
         preview=entries[:PREVIEW_RECORDS],
-        tombstones=sum(entry.record.value is None for entry in entries),
+        tombstones=sum(
+            each.record.value is None and not is_letter_without_copy(each.record) for each in entries
+        ),
         omissions=omissions._replace(unjudged=found.unjudged),
         deleted=selection.deleted_after(start),
         so_far="" if selection.is_recreated else done_so_far(page),
@@ -168,9 +170,36 @@ async def send(page: Page) -> Response:
         onwards=_next_preview(page, current, found.cursor, progress, page.text("partitioner")),
         hidden=current.fields(page, start, progress)
         | {"to": cursor_text(found.cursor, ""), "count": len(entries)}
-        | {CONTENT: progress.content or digest_of(sorted(map(_record_id_of, entries)))},
+        | {CONTENT: str(_offsets_to_send(entries, found.cursor, current.ends))},
         **choices(page),
     )
+
+
+def _offsets_to_send(entries: list[Entry], searched: Cursor, ends: Cursor) -> OffsetRanges:
+    """Return the offsets of a round's entries and of all later rounds, which begin at `searched`.
+
+    A range begins at its first entry, so that two searches do not overlap in offsets that neither of them sends.
+    """
+    starts = searched | {each.partition: each.record.offset for each in reversed(entries)}
+    stops = {each.partition: each.record.offset + 1 for each in entries}
+    stops |= {partition: end for partition, end in ends.items() if searched[partition] < end}
+    return OffsetRanges((partition, starts[partition], stop) for partition, stop in stops.items())
+
+
+def preview_after(page: Page, offsets: Mapping[int, int]) -> str:
+    """Return the URL of a preview of the submitted form's records from `offsets` onwards.
+
+    Return "" for a send to its own topic, whose newer records include the copies that the earlier send has made.
+    """
+    if page.text("topic") == page.name:
+        return ""
+    try:
+        start = offsets_in(page.text("at"))
+    except ClientError:
+        return ""
+    at = cursor_text({each: max(offset, offsets.get(each, 0)) for each, offset in start.items()}, "")
+    kept = {name: page.text(name) for name in ("end", "incarnation", "now", "topic", "partitioner")}
+    return address("topics", page.name, "send", **chosen_in(page), **kept, at=at)
 
 
 def done_so_far(page: Page) -> str:
@@ -353,7 +382,7 @@ def _failed(
         doubtful_count=len(doubtful),
         skip=_record_ids_text(doubtful or ([refused] if refused else [])),
         hidden=current.fields(page, current.start, progress)
-        | {"to": page.text("to"), "count": len(left), "topic": producer.topic}
+        | {"to": page.text("to"), "count": len(left), "topic": producer.topic, CONTENT: page.text(CONTENT)}
         | {"partitioner": producer.partitioner or "", "in_doubt": "1" * bool(doubtful)},
         back=address("topics", page.name, **chosen_in(page)),
     )

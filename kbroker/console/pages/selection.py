@@ -295,7 +295,7 @@ def cursor_text(cursor: Mapping[int, int], previous: str) -> str:
 
     A partition that is missing from `cursor` keeps its offset from `previous`, so that reading can resume there later.
     """
-    cursor = {**_offsets_in(previous), **cursor}
+    cursor = {**offsets_in(previous), **cursor}
     return ".".join(str(cursor.get(partition, "")) for partition in range(max(cursor, default=0) + 1))
 
 
@@ -303,11 +303,12 @@ def cursor_of(page: Page, field: str, origin: Cursor) -> Cursor | None:
     """Decode the cursor in a field, or return None if it is empty. Missing partitions take their offset from `origin`."""
     if not page.fields.get(field):
         return None
-    offsets = _offsets_in(page.fields[field])
+    offsets = offsets_in(page.fields[field])
     return {partition: offsets.get(partition, at) for partition, at in origin.items()}
 
 
-def _offsets_in(text: str) -> Cursor:
+def offsets_in(text: str) -> Cursor:
+    """Decode the result of `cursor_text`. Raises ClientError for any other text."""
     words = text.split(".")
     if not all(len(word) <= OFFSET_DIGITS_MAX and (word or "0").isdecimal() for word in words):
         raise ClientError("the offsets in this URL are invalid. Check that you copied the complete URL")
