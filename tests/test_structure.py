@@ -178,6 +178,7 @@ KEPT_OUT = (
     "kbroker.groups.streams",
     "kbroker.groups.trash",
     "kbroker.config.groups",
+    "kbroker.config.tls",
     "kbroker.storage.trash.offsets",
     "kbroker.storage.trash.topics",
     "kbroker.retention.feedback",

@@ -7,7 +7,6 @@ modules that it may import are `bootstrap`, `errors`, `model`, `sizes`, `spellin
 from kbroker.config.alter import ConfigOp
 from kbroker.config.options import BadValue, ConfigSource, ConfigType, Option, ResourceType
 from kbroker.config.settings import Settings
-from kbroker.config.tls import TlsOptions
 from kbroker.config.topics import TopicConfig
 
 __all__ = [
@@ -18,6 +17,5 @@ __all__ = [
     "Option",
     "ResourceType",
     "Settings",
-    "TlsOptions",
     "TopicConfig",
 ]

@@ -19,13 +19,13 @@ from kbroker.config.given import WrongOptions, check_given, hide_stray_lines, sh
 from kbroker.config.options import BadValue, Option
 from kbroker.config.properties import parse_lines
 from kbroker.config.tiering import SYSTEM_ENABLE
-from kbroker.config.tls import TlsOptions
 from kbroker.config.topics import TOPIC_OPTIONS, TopicConfig
 from kbroker.errors import StartError
 from kbroker.model import DECOMPRESSED_MAX_OPTION, STORED_BATCH_BYTES_MAX, BrokerId, Endpoint, host_port
 
 if TYPE_CHECKING:
     from kbroker.config.cluster import ClusterOptions
+    from kbroker.config.tls import TlsOptions
 
 _SECURITY_WORDS = ("ssl.", "sasl.", ".reauth.", ".acl.", ".policy.class.", "super.users")
 
@@ -193,6 +193,8 @@ class Settings(BrokerOptions):
 
         If `dynamic` is passed, it is used instead of this broker's dynamic configs, to preview a change.
         """
+        from kbroker.config.tls import TlsOptions
+
         prefix = f"{lst.PREFIX}{listener.lower()}."
         layers = None if dynamic is None else (dynamic, self.dynamic_default, self.static)
         values = {

@@ -41,7 +41,7 @@ class Backup(Protocol):
     def ask_for_seals(self) -> None: ...
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class Deletable:
     """The segments that may be deleted now, and the size of the remaining ones by the reason for keeping them."""
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from kbroker.config import TlsOptions
+from kbroker.config.tls import TlsOptions
 from kbroker.errors import StartError
 from kbroker.security.certificates import leaf_first, plain_pem, signs_without_being_an_authority
 

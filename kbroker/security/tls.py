@@ -12,8 +12,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from kbroker.config import TlsOptions
-from kbroker.config.tls import OLD_PROTOCOLS
+from kbroker.config.tls import OLD_PROTOCOLS, TlsOptions
 from kbroker.errors import StartError
 from kbroker.security.stores import Keystore, Truststore, read_keystore, read_truststore
 

@@ -12,7 +12,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from kbroker.config import Settings, TlsOptions
+from kbroker.config import Settings
+from kbroker.config.tls import TlsOptions
 from kbroker.errors import StartError
 from kbroker.security.broker_uri import is_of_broker, uri_with_id, uris_of
 from kbroker.security.certificates import der_of, names_of, validity

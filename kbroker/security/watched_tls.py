@@ -12,7 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kbroker.config import Settings, TlsOptions
+from kbroker.config import Settings
+from kbroker.config.tls import TlsOptions
 from kbroker.errors import StartError
 from kbroker.observe import logs
 from kbroker.seams import Clock

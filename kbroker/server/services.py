@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 IS_ABOVE_THRESHOLD = Method(24, list[int], list[bool])
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Services:
     """The objects of the broker that handlers work with."""
 

@@ -14,7 +14,7 @@ from kbroker.model import TopicPartition
 from kbroker.storage.segments.segment import Segment
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class RemovedLog:
     """A `WrittenLog` without records, which ignores the outcome of writes and flushes."""
 

@@ -14,7 +14,7 @@ from kbroker.client import connection
 from kbroker.client.admin import users
 from kbroker.client.errors import LoginRefused
 from kbroker.client.sasl import Credentials
-from kbroker.config import TlsOptions
+from kbroker.config.tls import TlsOptions
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.testing import Broker
 from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, token_of

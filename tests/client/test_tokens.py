@@ -15,7 +15,7 @@ from kbroker.client.schemas.registry import Registry
 from kbroker.client.schemas.settings import registry_settings
 from kbroker.client.settings import ClientSettings
 from kbroker.client.tokens import URL, TokenEndpoint
-from kbroker.config import TlsOptions
+from kbroker.config.tls import TlsOptions
 from kbroker.protocol.messages.metadata import MetadataRequest
 from kbroker.testing import Broker
 from tests.support.identity_provider import CLIENT_SECRET, IdentityProvider, token_of

@@ -25,9 +25,9 @@ from kbroker.client.errors import ClientError
 from kbroker.client.sasl import credentials_of
 from kbroker.client.schemas.settings import Endpoint
 from kbroker.client.settings import ClientSettings
-from kbroker.config import TlsOptions
 from kbroker.config.client_files import ClientAccess, Login, client_texts
 from kbroker.config.sasl import KeySource
+from kbroker.config.tls import TlsOptions
 from kbroker.console.clusters import Clusters
 from kbroker.errors import ProtocolError, StartError
 from kbroker.observe import logs

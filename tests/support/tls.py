@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from kbroker.config import TlsOptions
+from kbroker.config.tls import TlsOptions
 from kbroker.errors import StartError
 from kbroker.security.stores import read_keystore, read_truststore
 from kbroker.security.tls import server_context

@@ -49,7 +49,7 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
         return self.free_bytes - (self.total_bytes - int(self.total_bytes * percent // 100))
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class _Incoming:
     """The total size of the replica copies to one volume, shared by the `Room` of each broker on that volume."""
 

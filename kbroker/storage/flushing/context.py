@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kbroker.turn import Turn
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True, eq=False, repr=False)
 class FlushContext:
     """The disk, the clock, and the services that write and sync the logs of one directory."""
 

@@ -55,7 +55,7 @@ FILE = "deletions.json"
 MERGE_PARTS = 24
 
 Key = tuple[UUID, int]  # topic id and partition
-_SEGMENT = re.compile(r"([0-9a-f]{32})-(\d+)\.(\d+)\.(\d+)\.(\d+)\.([01])\.log")
+_SEGMENT = r"([0-9a-f]{32})-(\d+)\.(\d+)\.(\d+)\.(\d+)\.([01])\.log"
 
 
 class Why(IntEnum):
@@ -98,14 +98,14 @@ class Restorable(NamedTuple):
     is_by_config: bool = False  # whether a config has deleted some of the records that can be read
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class _Replica:
     deletions: list[Deletion]  # in offset order, and never empty
     segments: list[KeptSegment] = field(default_factory=list)
     unsynced: int = 0  # the number of running syncs. Until they end, the files may be incomplete
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False, repr=False)
 class _Rises:
     """The rises of a log's start offset that are not recorded yet, and the saves of that offset which wait for them."""
 
@@ -152,7 +152,7 @@ class EarlyRecords:
         """Find the kept segments, and remove those that belong to no deletion or are incomplete."""
         disk = self._folder.disk
         unused = []
-        for match in filter(None, map(_SEGMENT.fullmatch, disk.list(path))):
+        for match in filter(None, map(re.compile(_SEGMENT).fullmatch, disk.list(path))):
             replica = self._replicas.get((UUID(match[1]), int(match[2])))
             segment = KeptSegment(*map(int, match.groups()[2:]))
             if (

@@ -10,8 +10,9 @@ import trustme
 from joserfc import jwt
 from joserfc.jwk import ECKey, OctKey, OKPKey, RSAKey
 
-from kbroker.config import Settings, TlsOptions
+from kbroker.config import Settings
 from kbroker.config.sasl import KeySource, sasl_options
+from kbroker.config.tls import TlsOptions
 from kbroker.errors import StartError
 from kbroker.security.sasl.exchange import Accepted, Deferred
 from kbroker.security.sasl.jwks import KeySet, parse_keys, read_keys
