@@ -117,6 +117,7 @@ def test_a_shared_directory_stays_open_for_its_other_files(data, mode, other):
     assert {0o750} == {mode_of(data / name) for name in ("orders-0", "secret.prices-0", "cluster")}
 
 
+@pytest.mark.slow  # CI runs only the slow tests as root
 @needs_root
 @pytest.mark.parametrize("starter", [BROKER, 0], ids=["broker", "root"])
 @pytest.mark.parametrize(
@@ -150,6 +151,7 @@ def test_only_strangers_lose_access(data, caplog, starter, directory, group, gro
         (data / "new-0").mkdir()
 
 
+@pytest.mark.slow  # CI runs only the slow tests as root
 @needs_root
 def test_the_files_of_a_former_user_cause_a_warning_whose_advice_works(data, caplog):
     give(data, BROKER + 100, BROKER, 0o2775)
@@ -179,6 +181,7 @@ def test_links_are_not_followed_except_to_the_directory_itself(data, caplog):
     assert WARNING not in caplog.text
 
 
+@pytest.mark.slow  # CI runs only the slow tests as root
 @needs_root
 def test_files_of_a_former_user_that_are_hidden_already_cause_no_warning(data, caplog):
     give(data, BROKER + 100, BROKER, 0o2770)
