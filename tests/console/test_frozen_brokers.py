@@ -23,6 +23,7 @@ ONLY_SHORT_WAITS = {
     "client.connection:RESPONSE_SECONDS_MAX": NEVER_S,
 }
 PATHS = [path.format(name="orders", partition=0, offset=0, reset="1") for path, *_ in PAGES]
+PATHS[PATHS.index("/topics/orders/outcomes")] += "?at=0:0"  # without a record, the page asks for no offsets
 GROUP_PATHS = {"/groups/orders", "/groups/orders/reset", "/groups/orders/resend", "/groups/orders/delete"}
 # The pages that Metadata alone answers, and those that ask no broker.
 WITHOUT_OTHER_REQUESTS = {
