@@ -299,7 +299,7 @@ def test_every_changing_api_has_a_case():
     "failures",
     [
         pytest.param(["NOT_CONTROLLER", "REQUEST_TIMED_OUT", LOST_REQUEST, LOST_RESPONSE], id="each kind"),
-        pytest.param(RETRIABLE, id="each error"),
+        pytest.param(RETRIABLE, id="each error", marks=pytest.mark.long),
     ],
 )
 @pytest.mark.parametrize("case", CASES, ids=lambda case: f"{case.line}: {case.api}")

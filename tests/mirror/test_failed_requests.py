@@ -10,7 +10,7 @@ from kbroker.config.topic_state import MIRROR_SOURCE, TopicState, mirror_mark
 from kbroker.mirror import copier, following, promotion
 from kbroker.protocol.messages.configs import IncrementalAlterConfigsRequest
 from tests.support import failing_requests
-from tests.support.failing_requests import How, each_failure, in_each_way
+from tests.support.failing_requests import How, each_failure
 from tests.support.inside import Broker
 from tests.support.long import long_except
 from tests.support.mirrors import begin, commit, consumer, join, run, transactional
@@ -69,7 +69,9 @@ def reported_as_open(done):
     return found[1].split(", ") if found else []
 
 
-@in_each_way
+@pytest.mark.parametrize(
+    "how", long_except(How, How.REJECTED, How.NO_RESPONSE, How.CUT_OFF), ids=lambda how: how.name.lower()
+)
 def test_a_cut_over_opens_no_topic_before_all_records_and_offsets_are_copied(old, how):
     complete = records(old), {("t", 0): 1}
     for failure in each_failure(how):
@@ -111,7 +113,10 @@ def test_a_cut_over_fails_if_its_last_comparison_fails_or_finds_a_late_write(old
 
 
 @pytest.mark.parametrize(
-    "obstacle", ["open transaction", "has members at the source", "on the target and at"]
+    "obstacle",
+    long_except(
+        ["open transaction", "has members at the source", "on the target and at"], "open transaction"
+    ),
 )
 def test_no_failed_request_hides_an_obstacle_to_a_cut_over(old, obstacle):
     with consumer(old, "g") as member, target_of(old) as (new, mirror):
