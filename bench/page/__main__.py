@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 from bench.page import chart, lines, monitoring, plan, text
+from bench.page.arguments import add_result_argument, read_result
 from bench.page.result import NO_RESULT, Result
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -37,13 +38,7 @@ def files(result: Result, root: Path = ROOT) -> dict[str, str]:
 
 def main(argv: list[str], root: Path = ROOT) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.page", description=__doc__)
-    parser.add_argument(
-        "result",
-        nargs="?",
-        type=Path,
-        default=root / STORED,
-        help=f"the run's result file (default: {STORED})",
-    )
+    add_result_argument(parser, root, STORED)
     parser.add_argument(
         "--print-services",
         action="store_true",
@@ -51,10 +46,7 @@ def main(argv: list[str], root: Path = ROOT) -> int:
     )
     asked = parser.parse_args(argv)
     path = asked.result
-    try:
-        result = Result.from_json(path.read_text(encoding="utf-8"))
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        parser.error(f"{path} is not a result of `make bench ARGS=--page`: {error!r}")
+    result = read_result(parser, path)
     if asked.print_services:
         print("\n\n".join(text.service_blocks(result).values()))
         return 0

@@ -20,6 +20,7 @@ from bench.commands.case import OPERATIONS
 from bench.commands.operation import CONFLUENT, KBROKER, KCAT, Operation, run
 from bench.metrics import BEFORE
 from bench.page import lines
+from bench.page.arguments import add_result_argument
 from bench.page.result import Method
 from bench.page.text import SHOWN_SPREAD
 from bench.report import Values
@@ -95,13 +96,7 @@ def _figure(rounds: list[float]) -> str:
 
 def main(argv: list[str], root: Path = ROOT) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.page.commands", description=__doc__)
-    parser.add_argument(
-        "result",
-        nargs="?",
-        type=Path,
-        default=root / STORED,
-        help=f"the run's result file (default: {STORED})",
-    )
+    add_result_argument(parser, root, STORED)
     path = parser.parse_args(argv).result
     try:
         result = ToolsResult(**json.loads(path.read_text(encoding="utf-8")))

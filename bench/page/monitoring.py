@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from bench.brokers import ROOT
 from bench.page import lines, text
+from bench.page.arguments import add_result_argument, read_result
 from bench.page.commands import PAGE
 from bench.page.result import Result
 
@@ -47,18 +48,9 @@ def _of_the_case(by_broker: dict[str, dict[str, T]]) -> dict[str, dict[str, T]]:
 
 def main(argv: list[str], root: Path = ROOT) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.page.monitoring", description=__doc__)
-    parser.add_argument(
-        "result",
-        nargs="?",
-        type=Path,
-        default=root / STORED,
-        help=f"the run's result file (default: {STORED})",
-    )
+    add_result_argument(parser, root, STORED)
     path = parser.parse_args(argv).result
-    try:
-        result = Result.from_json(path.read_text(encoding="utf-8"))
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        parser.error(f"{path} is not a result of `make bench ARGS=--page`: {error!r}")
+    result = read_result(parser, path)
     if result.method.trial:
         parser.error(f"This run cannot be published: {'; '.join(result.method.trial)}.")
     try:
