@@ -22,6 +22,7 @@ from kbroker.cli.terminal.output import (
     printable,
     prints,
 )
+from kbroker.text.times import parse_time, time_text
 
 if TYPE_CHECKING:
     from kbroker.client.change_list.revert_commands import Revert
@@ -63,8 +64,6 @@ CHANGES = Table(
 
 def _time(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
     import time
-
-    from kbroker.text.times import parse_time
 
     try:
         return None if text is None else parse_time(text, time.time_ns() // 1_000_000)
@@ -142,7 +141,7 @@ async def changes(session: Session, numbers: tuple[int, ...], as_commands: bool,
                 cluster, entries, session.commands, topic=request.topic, together=not session.json
             )
     if session.json:
-        beside = {"complete_since": _time_text(response.complete_since_ms), "has_more": response.has_more}
+        beside = {"complete_since": time_text(response.complete_since_ms), "has_more": response.has_more}
         rows = (_row(each) | _exact(each, revert) for each, revert in zip(entries, reverts, strict=True))
         session.show(CHANGES, rows, beside=beside | {"warnings": gaps_of(response)})
         return
@@ -170,18 +169,12 @@ def _numbered(session: Session, entries: list[ChangeEntry], numbers: Sequence[in
     return [each for each in entries if not numbers or each.number in numbers]
 
 
-def _time_text(time_ms: int) -> str:
-    from kbroker.bucket.restore.points import time_text
-
-    return time_text(time_ms)
-
-
 def _row(entry: ChangeEntry, shown_max: int | None = None) -> dict[str, Any]:
     from kbroker.client.change_list.wording import details_of, name_of
 
     return {
         "number": entry.number,
-        "time": _time_text(entry.time_ms),
+        "time": time_text(entry.time_ms),
         "principal": entry.principal,
         "host": entry.host,
         "client_id": entry.client_id or None,
@@ -237,5 +230,5 @@ def _print_extent(response: DescribeChangesResponse, *, is_empty: bool) -> None:
     lines += ["older changes match too. Raise --limit to see them"] * response.has_more
     gaps = [f"warning: {gap}" for gap in gaps_of(response)]
     if not response.old_brokers:
-        lines.append(f"the list is complete since {_time_text(response.complete_since_ms)}")
+        lines.append(f"the list is complete since {time_text(response.complete_since_ms)}")
     click.echo("\n".join([*lines, *gaps]), err=True)

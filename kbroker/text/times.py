@@ -1,4 +1,4 @@
-"""Parse times as users write them: an age (15m), a timestamp (2026-11-24T10:00:00Z) or a Unix time (@1700000000)."""
+"""Parse and format times. Users write an age (15m), a timestamp (2026-11-24T10:00:00Z) or a Unix time (@1700000000)."""
 
 from __future__ import annotations
 
@@ -45,6 +45,12 @@ def parse_time(text: str, now_ms: int) -> int:
         f"{text!r} is not a valid time. Expected a timestamp such as 2026-11-24T10:00:00Z, @SECONDS, or "
         "an age such as 15m (units: s, m, h, d, w)"
     )
+
+
+def time_text(time_ms: int) -> str:
+    """Format a time in UTC with milliseconds, so that `parse_time` returns exactly that time."""
+    moment = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=time_ms)
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _since_1970(word: str, now_ms: int) -> int | None:

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from kbroker.bucket import layout
 from kbroker.bucket.archive.store import ArchiveStore
-from kbroker.bucket.restore.points import time_text
 from kbroker.bucket.store import BucketUnavailable
 from kbroker.cli.restore import expiry, target, tiering
 from kbroker.client.admin.topics_and_configs import offsets_at
@@ -21,6 +20,7 @@ from kbroker.client.connection import Address
 from kbroker.cluster import snapshot
 from kbroker.observe import logs
 from kbroker.testing.external import ExternalBroker
+from kbroker.text.times import time_text
 from tests.support.acls import AUTHORIZER
 from tests.support.inside import Broker
 from tests.support.mirrors import run, values

@@ -15,6 +15,7 @@ from kbroker.config.bucket_url import parse_bucket_url
 from kbroker.errors import ErrorCode
 from kbroker.protocol.messages.own import DescribeHistoryRequest, DescribeHistoryResponse, HistoryFork
 from kbroker.testing import Broker, Cluster
+from kbroker.text.times import time_text
 from tests.registry.instances import instances
 from tests.support.registry import record
 from tests.support.waiting import eventually
@@ -39,7 +40,7 @@ def point_time(broker, url):
         broker.produce("changes", "1")
         return points.choose(bucket, None).summary.time_ms
 
-    return points.time_text(eventually(newest_ms, such_that=now_ms.__lt__, despite=BucketRefused))
+    return time_text(eventually(newest_ms, such_that=now_ms.__lt__, despite=BucketRefused))
 
 
 @pytest.mark.parametrize("kept", [["a"], []], ids=["with the topic", "before the topic"])

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime, timedelta
 from functools import cache, partial
 from itertools import islice
 from typing import NamedTuple
@@ -21,6 +20,7 @@ from kbroker.cluster.names import check_topic_name
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.config.bucket_url import parse_bucket_url
 from kbroker.errors import KafkaError
+from kbroker.text.times import time_text
 
 # If a prefix has no restore points, this many of its objects are searched for a deeper prefix to suggest.
 SEARCHED_OBJECTS_MAX = 20_000
@@ -33,12 +33,6 @@ class Choice(NamedTuple):
 
     summary: Summary
     passed_over: list[str]
-
-
-def time_text(time_ms: int) -> str:
-    """Format a time in UTC with milliseconds, so that passing it to `--at` selects the restore point of that time."""
-    moment = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=time_ms)
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def point_numbers(bucket: Bucket) -> list[int]:

@@ -19,6 +19,7 @@ from kbroker.bucket.restore.topics import entries_of, topic_in
 from kbroker.bucket.store import Bucket, BucketRefused, ObjectDamaged
 from kbroker.cluster.names import GROUPS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC
 from kbroker.protocol.records import split_batches
+from kbroker.text.times import time_text
 
 
 class Wanted(NamedTuple):
@@ -44,7 +45,7 @@ def read_chosen(
         raise BucketRefused(
             f"{choice.passed_over[0]}. The last complete restore point is missing newer records of "
             f"{wanted.topic}. Pass --allow-partial to restore them too, or --point {point.summary.number} "
-            f"to use the complete point from {points.time_text(point.summary.time_ms)}"
+            f"to use the complete point from {time_text(point.summary.time_ms)}"
         )
     return choice, point
 

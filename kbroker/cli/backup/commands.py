@@ -49,6 +49,7 @@ from kbroker.client.admin.backups import left_out_text
 from kbroker.cluster.snapshot import Snapshot
 from kbroker.model import uuid_text
 from kbroker.text.sizes import counted, size_text
+from kbroker.text.times import time_text
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -193,7 +194,7 @@ def _described(number: int, found: Summary | ObjectDamaged) -> dict[str, Any]:
         "point": number,
         "state": "whole" if found.is_whole else "partial",
         "why": found.flaw or None,
-        "time": points.time_text(found.time_ms),
+        "time": time_text(found.time_ms),
         "time_ms": found.time_ms,
         "topics": found.topics,
         "partitions": found.partitions,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from kbroker.bucket.restore.points import time_text
 from kbroker.cli.common import Session, remote
 from kbroker.cli.terminal.help_layout import Command
 from kbroker.cli.terminal.output import printable
 from kbroker.client.admin.backups import TIMEOUT_SECONDS, create_point, left_out_text
+from kbroker.text.times import time_text
 
 
 def _refuse_url(ctx: click.Context, param: click.Parameter, url: str | None) -> None:

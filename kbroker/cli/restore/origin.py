@@ -24,6 +24,7 @@ from kbroker.cluster.unclean import LEADER_EPOCHS_SKIPPED
 from kbroker.config.tiering import DELETE_ON_DISABLE, is_tiered
 from kbroker.model import uuid_text
 from kbroker.text.sizes import size_text
+from kbroker.text.times import time_text
 
 
 class Origin(NamedTuple):
@@ -65,7 +66,7 @@ class Origin(NamedTuple):
 
     def __str__(self) -> str:
         summary = self.point.summary
-        return f"point {summary.number} of {points.time_text(summary.time_ms)}"
+        return f"point {summary.number} of {time_text(summary.time_ms)}"
 
 
 async def chosen(source: Source, wish: Wish, living_id: UUID | None) -> Origin:
@@ -203,6 +204,6 @@ def _origin(point: Point, wish: Wish, lives: list[Life]) -> Origin | None:
 
 
 def _described(life: Life) -> str:
-    first, last = (points.time_text(each.summary.time_ms) for each in (life.first, life.last))
+    first, last = (time_text(each.summary.time_ms) for each in (life.first, life.last))
     when = f"the point of {last}" if first == last else f"the points from {first} to {last}"
     return f"{size_text(life.last.data_bytes)}, in {when}"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from uuid import UUID
 
-from kbroker.bucket.restore.points import time_text
 from kbroker.cli.restore.goal import Goal
 from kbroker.model import uuid_text
+from kbroker.text.times import time_text
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import aclosing, suppress
 from uuid import UUID
 
-from kbroker.bucket.restore.points import time_text
 from kbroker.cli.common import Failure
 from kbroker.cli.restore import target as targets
 from kbroker.client.admin.backups import backup_url
@@ -19,6 +18,7 @@ from kbroker.config.topic_state import REPLACED, RESTORE_SOURCE, trashed_id
 from kbroker.model import uuid_text
 from kbroker.protocol.records import split_batches
 from kbroker.text.sizes import counted
+from kbroker.text.times import time_text
 
 # The most partitions whose records are compared. Retention or compaction may have removed the batch from some of them.
 SPOT_CHECKS_MAX = 8

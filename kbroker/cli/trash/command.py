@@ -89,8 +89,8 @@ async def list_(session: Session) -> None:
     Examples:
       kbroker trash list
     """
-    from kbroker.bucket.restore.points import time_text
     from kbroker.client.trash.listing import trash_rows
+    from kbroker.text.times import time_text
 
     async with session.cluster() as cluster:
         found = await trash_rows(cluster)

@@ -13,7 +13,6 @@ from uuid import UUID
 
 import click
 
-from kbroker.bucket.restore.points import time_text
 from kbroker.cli.advice.fixes import say
 from kbroker.cli.common import Failure, Session
 from kbroker.cli.terminal.output import printable
@@ -28,6 +27,7 @@ from kbroker.model import PartitionKey, uuid_text
 from kbroker.protocol.messages.trash_offsets import SavedPartitionOffset
 from kbroker.protocol.wire import ZERO_UUID
 from kbroker.text.sizes import counted
+from kbroker.text.times import time_text
 
 LISTED_MAX = 10  # the partitions that a message lists for one group. The JSON result has them all.
 

@@ -18,7 +18,6 @@ from uuid import UUID
 
 import click
 
-from kbroker.bucket.restore.points import time_text
 from kbroker.cli.advice.fixes import say
 from kbroker.cli.common import Failure, Session
 from kbroker.cli.restore import expiry, rights
@@ -47,6 +46,7 @@ from kbroker.errors import KafkaError
 from kbroker.model import uuid_text
 from kbroker.security.acls import Operation
 from kbroker.text.sizes import counted, size_text
+from kbroker.text.times import time_text
 
 _NO_OFFSETS = SavedOffsets({}, {}, [])
 

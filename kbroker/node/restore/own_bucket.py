@@ -23,6 +23,7 @@ from kbroker.errors import StartError
 from kbroker.node import waiting
 from kbroker.observe import logs
 from kbroker.seams import Clock, Threads
+from kbroker.text.times import time_text
 
 logger = logs.get_logger("backup")
 
@@ -73,7 +74,7 @@ async def check_no_points(
     if may_join and (newest is None or newest.brokers != 1):
         return
     own = parse_bucket_url(bucket.url)
-    time = "" if newest is None else f" up to {points.time_text(newest.time_ms)}"
+    time = "" if newest is None else f" up to {time_text(newest.time_ms)}"
     new_prefix = f"kbroker.bucket.url={_beside(own, own)}"
     raise StartError(
         f"{log_dir} has no cluster, but {own} has restore points{time}, so the broker's data is missing. "
@@ -95,7 +96,7 @@ def objection(bucket: Bucket, *, own: BucketUrl, source: BucketUrl) -> str | Non
     if not numbers:
         return None
     newest = points.read_summary(bucket, numbers[-1])
-    time = f" of {points.time_text(newest.time_ms)}" if isinstance(newest, Summary) else ""
+    time = f" of {time_text(newest.time_ms)}" if isinstance(newest, Summary) else ""
     is_tiered = isinstance(newest, Summary) and newest.archived_bytes
     keep = f". Do not empty {own}, because the only copy of tiered records may be there" if is_tiered else ""
     flags = shlex.join(["--restore", str(own), "--set", f"kbroker.bucket.url={_beside(own, source)}"])
